@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use fastrand::Rng;
 
-use crate::platform::LONG_WAIT;
+use crate::platform::{LONG_WAIT, VERY_LONG_WAIT};
 use crate::scenario::vocabulary::*;
 use crate::scenario::{
     Action, Amendment, Behaviour, CallOption, Change, Command, Effect, FunctionId, Kind, Limit, Operation, Queue,
@@ -153,7 +153,7 @@ impl Generator {
         self.add_function(0, Workflow(saga));
         let mut with_deadline = self.scenario.functions[0].clone();
         with_deadline.options.push(Timeout(1));
-        if with_deadline.is_permitted() && self.rng.u8(..5) == 0 {
+        if with_deadline.is_permitted() && self.rng.u8(..3) == 0 {
             self.scenario.functions[0] = with_deadline;
         }
     }
@@ -411,6 +411,10 @@ impl Generator {
         for _ in 0..self.rng.u8(2..=6) {
             let longest = self.pick(&[30, 150, 1500]);
             script.push(Wait(self.rng.u64(..longest)));
+            if self.rng.u8(..6) == 0 {
+                script.extend(self.downtime(V1));
+                continue;
+            }
             let target = self.pick(&[Fitting(0), Fitting(0), Fitting(1)]);
             script.push(one_of!(self, "saga action":
                 4 => Operate(One(Cancel, target)),
@@ -480,11 +484,35 @@ impl Generator {
                 let calls = vec![Commit(vec![call.clone()]), Enqueue(call), wait.clone(), self.action()];
                 [without_relay, calls, vec![Pause(self.pick(&[0, 90, 5 * HOUR])), self.start(0, V1), wait]].concat()
             },
+            // A schedule is edited while its run is due.
+            1 => {
+                let (old, new) = (self.schedule(), self.schedule());
+                let edit = Operate(SetSchedule(self.call(), self.pick(&[old, old, new])));
+                vec![Operate(SetSchedule(call, old)), wait.clone(), Pause(self.pick(&[5, 2 * HOUR])), edit, wait]
+            },
+            // The next version has other options.
+            1 => [vec![wait.clone()], self.downtime(V2), vec![wait]].concat(),
+            2 => {
+                let version = self.pick(&[V1, V1, V2]);
+                let with_deadline = Call(0, [call.1, vec![With(Timeout(self.pick(&[1, 5])))]].concat());
+                [vec![Enqueue(with_deadline), Wait(self.rng.u64(..60))], self.downtime(version), vec![wait]].concat()
+            },
+            1 => {
+                let large = Enqueue(Call(call.0, [call.1, vec![Padded]].concat()));
+                let long = Wait(VERY_LONG_WAIT.as_secs() * 1000);
+                vec![LoseLargeReplies(0), large, wait, self.start(1, V1), long, self.action(), Heal]
+            },
             1 => {
                 let add = Operate(AddSchedule(call, self.schedule()));
                 vec![add, wait.clone(), Operate(PauseSchedule(0)), Pause(90), Operate(ResumeSchedule(0)), wait]
             },
         )
+    }
+
+    /// Stops all workers, lets deadlines and runs of schedules pass, and starts a new worker.
+    fn downtime(&mut self, version: Version) -> Vec<Action> {
+        let stop = if self.rng.bool() { vec![Stop(0), Stop(1), Wait(30)] } else { vec![Kill(0), Kill(1)] };
+        [stop, vec![Pause(self.pick(&[2, 90, 2 * HOUR])), self.start(0, version)]].concat()
     }
 
     fn group_operation(&mut self) -> Operation {
@@ -555,6 +583,7 @@ impl Generator {
                 MayStart,
             ])),
             1 => LoseProducerReply,
+            1 => LoseLargeReplies(slot),
         )
     }
 

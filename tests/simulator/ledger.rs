@@ -138,6 +138,8 @@ pub(crate) struct TaskEntry {
     /// The number and the value of each signal that it has accepted from a direct call.
     pub(crate) signals: Vec<(u8, Tick)>,
     pub(crate) events: Vec<Event>,
+    /// When a worker called its middleware, which precedes its function. Of a batch, only the first task has this.
+    pub(crate) attempts: Vec<Tick>,
     /// When an operator changed it.
     pub(crate) operations: Vec<Tick>,
     /// The due time that its latest operation has given it, until it starts.
@@ -244,6 +246,11 @@ impl Ledger {
         runs.len()
     }
 
+    pub(crate) fn note_attempt(&mut self, id: &TaskId) {
+        let now = self.trace.len();
+        self.task(id).attempts.push(now);
+    }
+
     pub(crate) fn note_cancellation(&mut self, id: &TaskId, cancellation: Cancellation) {
         let now = self.note(format!("the cancellation of {id}: {cancellation:?}"));
         self.task(id).cancellations.push((now, cancellation));
@@ -262,6 +269,11 @@ impl Ledger {
     /// Records that an execution of a workflow has reached a command.
     pub(crate) fn reach(&mut self, label: Label) {
         self.reached.entry(label).or_insert(self.trace.len());
+    }
+
+    /// Returns true if the script has performed an action between two ticks.
+    pub(crate) fn has_acted_between(&self, from: Tick, until: Tick) -> bool {
+        self.trace.get(from..until).unwrap_or_default().iter().any(|line| line.starts_with('>'))
     }
 
     /// Returns when the second round of a workflow began.

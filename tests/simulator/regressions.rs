@@ -611,3 +611,20 @@ fn a_round_that_follows_a_pivot_has_a_new_deadline() {
     let saga = Function { options: vec![Timeout(1)], ..workflow(0, commands) };
     check(&Scenario::new([saga, task(1, [])], [Start(0, V1, vec![]), Enqueue(call(0)), Wait(3000)]));
 }
+
+#[test]
+fn an_edit_of_a_schedule_keeps_the_run_that_is_due() {
+    let hourly = Schedule { every: None, missed: RunOnce, may_overlap: true };
+    let function = task(0, [Scheduled(hourly)]);
+    let set = |key| Operate(SetSchedule(Call(0, vec![Key(key)]), hourly));
+    let script = [Start(0, V1, vec![]), set(1), Wait(200), Kill(0), Pause(7200), set(2), Start(0, V2, vec![]), Wait(1)];
+    check(&Scenario::new([function], script).with(NewOptions(0, vec![Scheduled(hourly), MaxAttempts(2)])));
+}
+
+#[test]
+fn a_worker_that_receives_no_large_reply_gives_way() {
+    check(&Scenario::new(
+        [task(0, [MaxAttempts(1)])],
+        [Start(0, V1, vec![]), LoseLargeReplies(0), Enqueue(Call(0, vec![Padded])), Wait(200), Wait(25_000)],
+    ));
+}

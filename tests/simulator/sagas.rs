@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dtq::types::event::EventKind;
 use dtq_tests::sized;
@@ -237,4 +238,40 @@ fn each_promise_notices_a_tampered_ledger() {
             ledger.tasks.values_mut().next().unwrap().cancellations.push((1, answer));
         });
     }
+}
+
+#[test]
+fn no_step_starts_after_a_deadline_that_passes_while_all_workers_are_down() {
+    let due_late = || Call(2, vec![Delay(10), With(InQueue(High))]);
+    for step in [Step(due_late()), Pivot(due_late()), CompensatedWith(due_late(), call(2)), Step(call(1))] {
+        let saga = Function { options: vec![Timeout(5)], ..workflow(0, [Compensated(call(2), call(2)), step]) };
+        let script = [
+            Start(0, V1, vec![]),
+            Enqueue(call(0)),
+            Wait(200),
+            Kill(0),
+            Pause(90),
+            Start(0, V1, vec![OnlyQueue(High)]),
+            Wait(200),
+        ];
+        search::check(&Scenario::new([saga, workflow(1, [Pivot(due_late())]), task(2, [])], script));
+    }
+}
+
+#[test]
+fn the_deadline_of_a_round_that_follows_a_pivot_is_checked() {
+    let run = simulated::run(&Scenario::new(
+        [workflow(0, [Sleep(1), Step(call(1)), Pivot(call(1)), NextRound]), task(1, [])],
+        [Start(0, V1, vec![]), Enqueue(call(0)), Wait(1200), Wait(200), Wait(3000)],
+    ));
+    // The first round ends within the new timeout, but the second one seems to start its steps much later.
+    let mut ledger = run.ledger();
+    ledger.calls.values_mut().for_each(|call| call.timeout = Some(Duration::from_secs(5)));
+    for step in ledger.tasks.values_mut().filter(|task| task.label.as_ref().is_some_and(|label| label.contains("r1.")))
+    {
+        step.events[1..].iter_mut().for_each(|event| event.at = event.at.plus(Duration::from_secs(60)));
+    }
+    drop(ledger);
+    promises::check_at_end(&run);
+    assert!(run.ledger().violation_of(Promise::DeadlinesHold).is_some_and(|detail| detail.contains("r1.1")));
 }

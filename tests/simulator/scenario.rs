@@ -151,7 +151,7 @@ parts! {
         Does(Behaviour),
         /// Gives the call arguments that no other call has, even if its key is the same.
         OwnArguments,
-        /// Makes the arguments large enough to be pruned from a task that has a key.
+        /// Makes the arguments large enough for `LoseLargeReplies`, and to be pruned from a task that has a key.
         Padded,
         /// Uses `enqueue_many` with this number of calls.
         Many(u8),
@@ -268,6 +268,8 @@ parts! {
         /// Ends all freezes and outages.
         Heal,
         LoseReply(Slot, StoreCall),
+        /// Loses all large replies to a worker until `Heal`, as a network with a wrong MTU does.
+        LoseLargeReplies(Slot),
         /// Loses the reply to the producer's next enqueue.
         LoseProducerReply,
     }

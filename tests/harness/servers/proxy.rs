@@ -25,6 +25,8 @@ pub enum Fault {
     BlackHole,
     /// All connections are reset, also new ones.
     Refuse,
+    /// A connection is reset instead of delivering more than this many bytes of a reply at once.
+    CutRepliesAbove(usize),
 }
 
 /// How a load balancer treats a connection that it has dropped.
@@ -220,6 +222,9 @@ impl State {
 
     fn reply(&self, bytes: &[u8], lose: &AtomicBool) -> Passage {
         if lose.load(Ordering::Acquire) {
+            return Passage::Torn(0);
+        }
+        if matches!(*self.fault.borrow(), Fault::CutRepliesAbove(limit) if bytes.len() > limit) {
             return Passage::Torn(0);
         }
         let mut trap = self.trap.lock().unwrap_or_else(PoisonError::into_inner);

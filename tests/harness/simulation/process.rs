@@ -40,6 +40,10 @@ struct Network {
     outage: Option<Fate>,
     /// Operations whose next reply is lost.
     replies_to_lose: Vec<&'static str>,
+    /// Replies with more bytes of payloads are lost.
+    reply_limit: Option<usize>,
+    /// An operation whose requests never arrive.
+    unsendable: Option<&'static str>,
     calls: Vec<StoreCall>,
 }
 
@@ -51,12 +55,17 @@ impl Network {
     }
 
     fn fate_while_connected(&mut self, operation: &'static str) -> Fate {
-        match self.replies_to_lose.iter().position(|lost| *lost == operation) {
-            Some(index) => {
-                self.replies_to_lose.remove(index);
-                Fate::ReplyLost(RESPONSE_TIMEOUT)
-            }
-            None => Fate::Reply(Duration::from_millis(fastrand::u64(1..=3))),
+        if self.unsendable == Some(operation) {
+            return Fate::RequestLost(RESPONSE_TIMEOUT);
+        }
+        if let Some(index) = self.replies_to_lose.iter().position(|lost| *lost == operation) {
+            self.replies_to_lose.remove(index);
+            return Fate::ReplyLost(RESPONSE_TIMEOUT);
+        }
+        let delay = Duration::from_millis(fastrand::u64(1..=3));
+        match self.reply_limit {
+            Some(limit) => Fate::SmallReply { delay, limit, timeout: RESPONSE_TIMEOUT },
+            None => Fate::Reply(delay),
         }
     }
 }
@@ -93,9 +102,20 @@ impl SimulatedProcess {
         self.network.lock().unwrap().outage = Some(Fate::RequestLost(RESPONSE_TIMEOUT));
     }
 
-    /// Ends an outage. Calls that have already begun still fail.
+    /// Loses every reply with more than `limit` bytes of payloads, as a network with a wrong MTU does.
+    pub fn lose_replies_above(&self, limit: usize) {
+        self.network.lock().unwrap().reply_limit = Some(limit);
+    }
+
+    /// Makes the calls of one operation time out without reaching the store.
+    pub fn lose_requests_of(&self, operation: &'static str) {
+        self.network.lock().unwrap().unsendable = Some(operation);
+    }
+
+    /// Ends the lasting faults. Calls that have already begun still fail.
     pub fn reconnect(&self) {
-        self.network.lock().unwrap().outage = None;
+        let mut network = self.network.lock().unwrap();
+        (network.outage, network.reply_limit, network.unsendable) = (None, None, None);
     }
 
     /// Lets the store apply the next call of this operation, and loses the reply.

@@ -133,6 +133,11 @@ impl<'a> Fleet<'a> {
         self.in_slot(slot).map(|worker| &*worker.process)
     }
 
+    /// Returns true if a live worker has been frozen, paused or disconnected at some time.
+    pub(super) fn has_lost_contact(&self) -> bool {
+        self.alive().any(|worker| worker.witnessed.is_none())
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.alive().next().is_none()
     }

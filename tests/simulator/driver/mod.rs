@@ -19,7 +19,7 @@ use futures_util::FutureExt;
 use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 
-use crate::platform::Platform;
+use crate::platform::{Platform, Process, VERY_LONG_WAIT};
 use crate::program::{self, Run};
 use crate::promises::{self, Checked, LimitMonitor, Promise, ScheduleMonitor, Violation, Witness};
 use crate::scenario::{Action, StoreCall, Target, Version};
@@ -78,8 +78,13 @@ impl Driver<'_> {
         let run = self.run;
         for action in &run.scenario.script {
             run.ledger().note(format!("> {action:?}"));
+            let before = self.listing.clone();
+            let began = run.ledger().trace.len();
             self.perform(action).await?;
             self.inspect().await?;
+            if matches!(action, Action::Wait(millis) if u128::from(*millis) >= VERY_LONG_WAIT.as_millis()) {
+                self.check_deliveries(&before, began).await?;
+            }
         }
         self.end().await
     }
@@ -148,6 +153,7 @@ impl Driver<'_> {
             Action::LoseReply(slot, call) => {
                 self.fleet.processes(*slot).for_each(|process| process.lose_reply(operation(*call)));
             }
+            Action::LoseLargeReplies(slot) => self.fleet.processes(*slot).for_each(Process::lose_large_replies),
             Action::LoseProducerReply => producer.lose_reply("enqueue"),
         }
         Ok(())

@@ -127,8 +127,8 @@ impl Driver<'_> {
             let after = self.listing.iter().find(|after| after.id == task.id);
             may_have_expired |= after.is_none() && task.status.is_terminal() && task.status != Status::DeadLettered;
             let mut ledger = self.run.ledger();
-            let restarts =
-                matches!(operation, Operation::Restart(_) | Operation::RequeueSucceeded(_) | Operation::Correct(_));
+            let restarts = matches!(operation, Operation::Restart(_) | Operation::Correct(_))
+                || matches!(operation, Operation::RequeueSucceeded(_)) && task.status == Status::Succeeded;
             if restarts && after.is_some_and(|after| after.requeued_at != task.requeued_at) {
                 promises::check_restart(&mut ledger, &task.id);
             }

@@ -10,7 +10,7 @@ use super::Driver;
 use crate::ledger::{Event, TaskEntry, Tick};
 use crate::program;
 use crate::promises::{self, Checked, Promise, Violation};
-use crate::scenario::Queue;
+use crate::scenario::{Kind, Queue};
 
 /// More tasks than any scenario creates.
 const ALL: usize = 10_000;
@@ -78,6 +78,28 @@ impl Driver<'_> {
         let schedules: Vec<_> = self.client.schedules().list().await?.into_iter().map(|info| info.schedule).collect();
         if !schedules.is_empty() && !self.is_outdated().await? {
             self.schedules.check(&mut self.run.ledger(), schedules, previous, &self.listing);
+        }
+        Ok(())
+    }
+
+    /// Checks that no live worker has kept a task for a very long wait without calling its function. `before` is the
+    /// listing from before the wait, which `began` then.
+    pub(super) async fn check_deliveries(&self, before: &[TaskSummary], began: Tick) -> Checked {
+        if self.platform.is_real_time() || self.fleet.has_lost_contact() {
+            return Ok(());
+        }
+        let workers = self.client.workers().await?;
+        for task in before.iter().filter(|task| task.status == Status::Running && self.listing.contains(task)) {
+            let owner = self.client.get(&task.id).await?.and_then(|record| record.worker);
+            let mut ledger = self.run.ledger();
+            let entry = &ledger.tasks[&task.id];
+            let is_unchanged = entry.events.iter().all(|event| event.seen < began);
+            // A batch may wait for a slot or a permit.
+            let is_single = ledger.call_of(&task.id).is_some_and(|call| call.function.kind != Kind::Batch);
+            let is_owner_alive = workers.iter().any(|worker| Some(&worker.id) == owner.as_ref());
+            if is_unchanged && is_single && is_owner_alive && entry.attempts.is_empty() {
+                ledger.report(Promise::WorkersKeepOnlyWhatTheyReceive, format!("{} has never arrived", task.id));
+            }
         }
         Ok(())
     }

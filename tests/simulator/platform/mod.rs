@@ -16,6 +16,9 @@ use tokio_util::sync::CancellationToken;
 /// A wait during which the tasks of a dead worker are reclaimed.
 pub(crate) const LONG_WAIT: Duration = Duration::from_secs(12);
 
+/// A wait during which a worker notices that its replies are lost.
+pub(crate) const VERY_LONG_WAIT: Duration = Duration::from_secs(25);
+
 /// A store, its clock, and processes that use it.
 pub(crate) trait Platform {
     /// Returns the client of the operator. Its calls never fail, and on simulated time they take no time.
@@ -69,6 +72,10 @@ pub(crate) trait Process {
     /// Makes its store calls fail: at once if the store `refuses` them, and otherwise after a timeout.
     fn disconnect(&self, refuses: bool);
 
+    /// Loses every reply that has a [padded](crate::scenario::CallOption::Padded) payload, or many others.
+    fn lose_large_replies(&self);
+
+    /// Ends the effects of `disconnect` and `lose_large_replies`.
     fn reconnect(&self);
 
     /// Lets the store apply the next call of an operation, and loses the reply.

@@ -245,6 +245,11 @@ impl Process for ProxiedProcess {
         self.proxy.set(if refuses { Fault::Refuse } else { Fault::BlackHole });
     }
 
+    fn lose_large_replies(&self) {
+        self.is_connected.set(true);
+        self.proxy.set(Fault::CutRepliesAbove(1400));
+    }
+
     fn reconnect(&self) {
         self.is_connected.set(true);
         self.proxy.set(Fault::None);

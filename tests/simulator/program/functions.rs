@@ -218,6 +218,7 @@ impl Process {
     pub(super) async fn observe(self, ctx: Context, next: Next) -> AttemptOutcome {
         let id = ctx.task_id();
         let label = identify(&mut self.run.ledger(), id, ctx.task(), next.arguments(), ctx.metadata());
+        self.run.ledger().note_attempt(id);
         let is_workflow =
             function_named(ctx.task()).is_some_and(|id| self.run.versions_of(id).any(Function::is_workflow));
         if let (true, Some(label)) = (is_workflow, label) {

@@ -3,7 +3,7 @@
 use dtq::types::TaskId;
 use dtq::types::event::EventKind;
 
-use super::sagas::CLEANUPS_LEFT;
+use super::sagas::{CLEANUPS_LEFT, may_have_timed_out};
 use super::{Promise, Violation};
 use crate::ledger::{CallEntry, Ledger, Origin, Reply, Role, StepResult};
 use crate::program::Run;
@@ -47,6 +47,17 @@ pub(super) fn check(_: &Run, ledger: &Ledger) -> Vec<Violation> {
         // After a requeue, a workflow may learn of steps that were cancelled with it.
         if !is_deliberate(id) && !ledger.may_repeat(call) {
             let is_own = ledger.tasks.get(id).is_some_and(|task| task.label.as_ref() == Some(label));
+            // A worker has stopped it after the deadline. `tasks --check` gives its error to the function.
+            let cancelled = ledger.tasks.get(id).and_then(|task| task.first(EventKind::Cancelled));
+            if is_own
+                && call
+                    .origin
+                    .workflow()
+                    .zip(cancelled)
+                    .is_some_and(|(workflow, end)| may_have_timed_out(ledger, workflow, end.at))
+            {
+                continue;
+            }
             let is_shared = !is_own && (call.function.has_key() || call.is_ambiguous);
             if is_shared && may_have_joined_too_late(ledger, label, id) {
                 continue;

@@ -65,6 +65,8 @@ pub(crate) enum Promise {
     RetriesBlockNoRun,
     /// Only the latest run of a schedule is retried, unless every run counts.
     RetriesDoNotPileUp,
+    /// A change of a schedule's arguments or options keeps its next run, even if that is due.
+    EditsKeepTheNextRun,
 
     /// A task is cancelled only by an operator, by itself, or by the workflow whose step it is.
     CancellationsHaveACause,
@@ -80,7 +82,8 @@ pub(crate) enum Promise {
     DecisionsAreFinal,
     /// A workflow that waits for a signal until it ends has received each one that was accepted.
     AcceptedSignalsAreOffered,
-    /// After its timeout, a workflow calls no further task, unless a pivot that it had called succeeds.
+    /// After its timeout, a workflow calls no further task and none of its steps starts, unless a pivot has started in
+    /// time.
     DeadlinesHold,
     /// Code that is unchanged, or changed as the book permits, blocks no workflow.
     SafeCodeIsNeverBlocked,
@@ -138,6 +141,8 @@ pub(crate) enum Promise {
     DoctorNamesWhatIsStuck,
     /// A graceful shutdown ends.
     WorkersStop,
+    /// A live worker does not keep a task whose delivery never reaches it.
+    WorkersKeepOnlyWhatTheyReceive,
     /// Neither dtq nor a task function panics, except on purpose.
     NothingPanics,
 

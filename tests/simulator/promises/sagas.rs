@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use dtq::types::TaskId;
 use dtq::types::event::EventKind;
+use dtq::types::{TaskId, Timestamp};
 
 use super::cancellation::drops_itself;
 use super::workflows::has_same_paths;
@@ -68,6 +68,13 @@ impl<'a> Member<'a> {
         self.task.events.iter().any(|event| event.kind == kind && !other.precedes(event))
     }
 
+    /// Returns true if a worker has claimed it by a deadline, or has claimed it again later. The store counts a claim
+    /// as a start even if its worker stops at once.
+    fn may_have_started_by(&self, deadline: Timestamp) -> bool {
+        let starts: Vec<_> = self.first_life().filter(|event| event.kind == EventKind::Started).collect();
+        starts.len() > 1 || starts.iter().any(|start| start.at <= deadline)
+    }
+
     /// Returns true if the function made its call after it had received the result of a step.
     fn follows(&self, step: &str) -> bool {
         self.task.received.iter().any(|received| step.split('#').next() == Some(received))
@@ -93,7 +100,7 @@ impl Saga<'_> {
                 (Promise::BranchesAreUndoneIndependently, self.late_compensation()),
                 (Promise::NothingIsUndoneAfterAPivot, self.compensation_after_pivot()),
                 (Promise::NobodyGivesUpAfterAPivot, self.silent_end_after_pivot()),
-                (Promise::DeadlinesHold, self.call_after_deadline()),
+                (Promise::DeadlinesHold, self.call_after_deadline().or_else(|| self.start_after_deadline())),
                 (Promise::SagasDoNotGuess, self.unanswered_steps().find_map(|step| self.guess_about(step))),
                 (Promise::SkippedCompensationsStaySkipped, self.repeated_skip()),
                 (Promise::CancellationsDoWhatTheySay, self.wrong_answer()),
@@ -266,19 +273,67 @@ impl Saga<'_> {
     }
 
     fn call_after_deadline(&self) -> Option<String> {
-        let call = self.ledger.call_of(self.id).filter(|call| !call.is_ambiguous && !call.function.merges_calls())?;
-        let first_life = || self.workflow.events.iter().take_while(|event| !event.is_end());
-        let deadline = first_life().find(|event| event.kind == EventKind::Suspended)?.at.plus(call.timeout?);
-        let attempt = first_life().find(|event| event.kind == EventKind::Started && event.at > deadline)?;
-        let late = self.forward().find(|member| {
-            matches!(member.call.origin, Origin::Step(_))
-                && attempt.precedes(member.enqueued)
+        let is_late = |member: &&Member<'_>| {
+            let Some(deadline) = self.deadline_of(member) else { return false };
+            let mut attempts = self.workflow.events.iter().filter(|event| event.kind == EventKind::Started);
+            attempts.any(|attempt| attempt.at > deadline && attempt.precedes(member.enqueued))
                 && member.enqueued.at > deadline
-                && !self.was_requeued(0..member.enqueued.seen + 1)
-                // A round that follows a pivot has a new deadline.
-                && !(0..=round_of(member.label)).any(|round| self.may_have_passed_pivot(round, member.enqueued.seen))
-        })?;
+                && !self.may_have_passed_pivot(round_of(member.label), member.enqueued.seen)
+        };
+        let late = self.forward().find(is_late)?;
         Some(format!("{} was enqueued after the timeout of its workflow", late.label))
+    }
+
+    fn start_after_deadline(&self) -> Option<String> {
+        self.forward().find_map(|step| self.late_start(step, self.deadline_of(step)?))
+    }
+
+    /// Finds an attempt of a step, or of a step of its child workflow, that was claimed after a deadline and has run.
+    fn late_start(&self, step: &Member<'_>, deadline: Timestamp) -> Option<String> {
+        let Member { id, label, call, task, .. } = step;
+        let needs_result =
+            self.calls().any(|(_, other)| other.role == Role::Undoes(label.to_string(), EventKind::Succeeded));
+        let is_exempt = !matches!(call.origin, Origin::Step(_))
+            || may_share(self.ledger, call)
+            || task.was_requeued()
+            || self.pivots(round_of(label)).any(|(pivot, call)| {
+                may_share(self.ledger, call)
+                    || self.may_be_unseen(call)
+                    || self.members_of(pivot).any(|pivot| pivot.may_have_started_by(deadline))
+            });
+        if is_exempt {
+            return None;
+        }
+        if call.function.is_workflow() {
+            let child = &Saga::all(self.ledger, id)[0];
+            // A round that follows a pivot is cancelled only when its parent's request reaches it.
+            let mut steps = child.forward().filter(|step| round_of(step.label) == 0);
+            return steps.find_map(|step| child.late_start(step, deadline));
+        }
+        if needs_result && step.may_have_started_by(deadline) {
+            return None;
+        }
+        let timely = step.first_life().filter(|event| event.kind == EventKind::Started && event.at <= deadline);
+        (task.attempts.len() > timely.count()).then(|| format!("{label} started after the timeout of a workflow"))
+    }
+
+    /// Returns the latest time at which the timeout can end for a step. A round that follows a pivot has a new
+    /// deadline. After a requeue, the result is `None`.
+    fn deadline_of(&self, step: &Member<'_>) -> Option<Timestamp> {
+        let call = self.ledger.call_of(self.id).filter(|call| !call.is_ambiguous && !call.function.merges_calls())?;
+        if !matches!(step.call.origin, Origin::Step(_)) || self.was_requeued(0..step.enqueued.seen + 1) {
+            return None;
+        }
+        // Its timeout has begun when the round enqueues its first task, and when it is first suspended.
+        let follows_pivot = round_of(step.label) > 0 && self.may_have_passed_pivot(0, step.enqueued.seen);
+        let (round, since) = if follows_pivot { (1, self.ledger.continued(self.id)?) } else { (0, 0) };
+        let tasks = self.members.iter().filter(|member| round_of(member.label) >= round).map(|member| member.enqueued);
+        let events = &self.workflow.events;
+        // The inspection that follows the beginning of a round also reads events of the previous one.
+        let inspection = events.iter().find(|event| event.seen > since).map_or(0, |event| event.seen);
+        let is_of_round = |event: &&Event| !follows_pivot || self.ledger.has_acted_between(inspection, event.seen);
+        let suspensions = events.iter().filter(|event| event.kind == EventKind::Suspended).filter(is_of_round);
+        Some(tasks.chain(suspensions).map(|event| event.at).min()?.plus(call.timeout?))
     }
 
     fn resumption(&self) -> Option<String> {
@@ -367,8 +422,9 @@ impl Saga<'_> {
         self.members.iter().find_map(|member| {
             let Member { id, call, label, .. } = member;
             let cancelled = member.first_life().find(|event| event.kind == EventKind::Cancelled)?;
-            let is_protected =
-                call.role.is_cleanup() || call.role == Role::Pivot && member.had_before(EventKind::Started, cancelled);
+            let has_started =
+                member.had_before(EventKind::Started, cancelled) && !self.is_stopped_by_deadline(member.task);
+            let is_protected = call.role.is_cleanup() || call.role == Role::Pivot && has_started;
             (is_protected && !drops_itself(self.ledger, id) && !was_forced(self.ledger, id, &(0..cancelled.seen)))
                 .then(|| format!("{label} was cancelled without force"))
         })
@@ -416,6 +472,7 @@ impl<'a> Saga<'a> {
             let undoes_result = Role::Undoes(label.to_string(), EventKind::Succeeded);
             let may_have_answered = call.may_have_refused
                 || call.has_dropped_itself
+                || self.is_stopped_by_deadline(task)
                 || call.function.is_workflow()
                 || may_share(self.ledger, call)
                 || self.may_be_unseen(call)
@@ -427,6 +484,17 @@ impl<'a> Saga<'a> {
                     .is_some_and(|(start, end)| start.precedes(end))
                 && !may_have_answered
         })
+    }
+
+    /// Returns true if a step has never run, and its only claim came after the timeout of this workflow or an ancestor.
+    fn is_stopped_by_deadline(&self, step: &TaskEntry) -> bool {
+        let mut starts = step.events.iter().filter(|event| event.kind == EventKind::Started);
+        let (Some(start), None) = (starts.next(), starts.next()) else { return false };
+        let has_run = step
+            .label
+            .as_ref()
+            .is_some_and(|label| self.members_of(label).count() == 1 && !self.ledger.calls[label].runs.is_empty());
+        step.attempts.is_empty() && !has_run && may_have_timed_out(self.ledger, self.id, start.at)
     }
 
     fn may_doubt_pivot(&self, round: u8, end: &Event) -> bool {
@@ -533,6 +601,15 @@ pub(super) fn may_have_committed(ledger: &Ledger, id: &TaskId) -> bool {
     let task = &ledger.tasks[id];
     let has_pivot = |saga: &Saga<'_>| (0..2).any(|round| saga.may_have_passed_pivot(round, Tick::MAX));
     task.first(EventKind::Succeeded).is_some() || task.has_returned || Saga::all(ledger, id).iter().any(has_pivot)
+}
+
+/// Returns true if the timeout of a workflow or of one of its ancestors may have passed at a time.
+pub(super) fn may_have_timed_out(ledger: &Ledger, workflow: &TaskId, at: Timestamp) -> bool {
+    ledger.lineage(workflow).any(|id| {
+        let timeout = ledger.call_of(id).and_then(|call| call.timeout);
+        let began = ledger.tasks[id].first(EventKind::Started);
+        began.zip(timeout).is_some_and(|(began, timeout)| began.at.plus(timeout) <= at)
+    })
 }
 
 fn round_of(label: &str) -> u8 {

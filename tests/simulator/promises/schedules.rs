@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use dtq::Recurrence;
 use dtq::types::schedule::{MissedRunPolicy, Schedule, ScheduleId};
-use dtq::types::{Status, TaskId, TaskSummary};
+use dtq::types::{Status, TaskId, TaskSummary, Timestamp};
 
 use super::Promise;
 use crate::ledger::Ledger;
@@ -25,6 +26,11 @@ impl ScheduleMonitor {
         before: &[TaskSummary],
         after: &[TaskSummary],
     ) {
+        for schedule in &schedules {
+            if let Some(run) = self.previous.iter().find_map(|earlier| dropped_run(earlier, schedule)) {
+                ledger.report(Promise::EditsKeepTheNextRun, format!("{} has lost its run at {run}", schedule.spec.id));
+            }
+        }
         for schedule in schedules.iter().filter(|schedule| schedule.spec.missed != MissedRunPolicy::All) {
             let version = (schedule.spec.id.clone(), schedule.revision);
             let is_same = |earlier: &&Schedule| earlier.spec.id == version.0 && earlier.revision == version.1;
@@ -50,4 +56,19 @@ impl ScheduleMonitor {
         }
         self.previous = schedules;
     }
+}
+
+/// Returns the next run of the `earlier` state of a schedule, if the `later` one has passed it without counting it.
+fn dropped_run(earlier: &Schedule, later: &Schedule) -> Option<Timestamp> {
+    let next_run = |schedule: &Schedule| {
+        let recurrence = Recurrence::from_timing(&schedule.spec.timing).unwrap();
+        schedule.next_run_at.or_else(|| recurrence.next_after(schedule.since))
+    };
+    let is_same =
+        (&earlier.spec.id, &earlier.spec.timing, earlier.origin) == (&later.spec.id, &later.spec.timing, later.origin);
+    let has_counted = (earlier.enqueued, earlier.skipped) != (later.enqueued, later.skipped);
+    if !is_same || earlier.spec == later.spec || earlier.paused || has_counted {
+        return None;
+    }
+    next_run(earlier).filter(|run| next_run(later) > Some(*run))
 }

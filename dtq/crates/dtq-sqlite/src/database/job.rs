@@ -50,7 +50,7 @@ pub(crate) struct Job {
     pub(crate) operation: &'static str,
     store: Arc<str>,
     work: Work,
-    output: Option<Output>,
+    pub(super) output: Option<Output>,
     reply: oneshot::Sender<Result<Output>>,
 }
 

@@ -4,7 +4,8 @@ use std::sync::Mutex;
 
 use dtq_core::internal::lock;
 use dtq_core::internal::simulation::{Fate, Process};
-use dtq_core::store::StoreError;
+use dtq_core::store::{ClaimReply, StoreError};
+use dtq_core::types::Record;
 
 use super::writer::Writer;
 use crate::database::job::Job;
@@ -23,18 +24,19 @@ pub(crate) fn send(writer: &Mutex<Writer>, mut job: Job) {
     let fate = process.fate(operation);
 
     let mut failure = None;
-    if matches!(fate, Fate::Reply(_) | Fate::ReplyLost(_)) {
+    if matches!(fate, Fate::Reply(_) | Fate::SmallReply { .. } | Fate::ReplyLost(_)) {
         (job, failure) = lock(writer).run_alone(job);
     }
 
     let (delay, failure) = match fate {
         Fate::Reply(delay) => (delay, failure),
+        Fate::SmallReply { delay, limit, .. } if payload_size(&job) <= limit => (delay, failure),
         Fate::Refused(delay) => {
             let detail = "connection refused".to_owned();
             let error = StoreError::unreachable(operation, STORE.into(), detail, false);
             (delay, Some(JobError::Simulated(error)))
         }
-        Fate::RequestLost(after) | Fate::ReplyLost(after) => {
+        Fate::RequestLost(after) | Fate::ReplyLost(after) | Fate::SmallReply { timeout: after, .. } => {
             (after, Some(JobError::Simulated(StoreError::timeout(operation, STORE.into(), after))))
         }
     };
@@ -42,4 +44,13 @@ pub(crate) fn send(writer: &Mutex<Writer>, mut job: Job) {
         tokio::time::sleep(delay).await;
         job.answer(failure.as_ref());
     }));
+}
+
+/// Returns the size of the payloads in a job's reply.
+fn payload_size(job: &Job) -> usize {
+    let Some(output) = &job.output else { return 0 };
+    if let Some(claimed) = output.downcast_ref::<ClaimReply>() {
+        return claimed.deliveries.iter().map(|delivery| delivery.payload.len()).sum();
+    }
+    output.downcast_ref::<Option<Record>>().and_then(Option::as_ref).map_or(0, |record| record.payload.len())
 }

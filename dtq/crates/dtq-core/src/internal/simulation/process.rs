@@ -22,6 +22,15 @@ thread_local! {
 pub enum Fate {
     /// The store applies the call and replies.
     Reply(Duration),
+    /// Like [`Fate::Reply`], unless the payloads in the reply have more bytes than the limit.
+    SmallReply {
+        /// The time until a reply.
+        delay: Duration,
+        /// The limit in bytes.
+        limit: usize,
+        /// The time until the call times out, if its reply is lost.
+        timeout: Duration,
+    },
     /// The connection is refused, so the caller knows that nothing was applied.
     Refused(Duration),
     /// The call times out without reaching the store.
