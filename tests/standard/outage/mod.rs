@@ -6,6 +6,7 @@ mod connection;
 mod credentials;
 mod diagnosis;
 mod dropped_connection;
+mod large_replies;
 mod longer_than_leases;
 mod lost_data;
 mod producers;

@@ -119,7 +119,34 @@ async fn many_come_in_bounded_steps(w: &World) {
     w.succeed(&mine[299]).await;
 }
 
+async fn a_worker_can_release_what_it_has_not_received(w: &World) {
+    let known = w.running(task("a")).await;
+    let lost = w.running(task("a").max_attempts(1)).await;
+    let cancelled = w.running(task("a")).await;
+    w.cancel(&cancelled.lease.task_id).await;
+    w.enqueue(task("a")).await;
+    let others = w.claim_with(Claim { worker: worker("w2"), ..claim_request(1) }).await.deliveries.remove(0);
+
+    let owned_leases = Some(vec![known.lease.clone()]);
+    assert!(
+        w.claim_with(Claim { owned_leases, releases_unlisted: true, ..claim_request(0) }).await.deliveries.is_empty()
+    );
+    assert_eq!(w.status(&cancelled.lease.task_id).await, Status::Cancelled);
+    let events = w.events_of(&lost.lease.task_id).await;
+    assert_eq!(events, [EventKind::Queued, EventKind::Started, EventKind::Released]);
+
+    let again = w.claim_with(Claim { worker: worker("w2"), ..claim_request(10) }).await.deliveries;
+    assert_eq!(
+        Vec::from_iter(again.iter().map(|one| (&one.lease.task_id, one.lease.attempt))),
+        [(&lost.lease.task_id, 1)]
+    );
+    for delivery in [&known, &others, &again[0]] {
+        w.succeed(delivery).await;
+    }
+}
+
 on_all_stores! {
+    a_worker_can_release_what_it_has_not_received,
     a_task_of_a_lost_reply_is_redelivered_with_its_attempt,
     the_only_attempt_is_not_lost,
     what_the_worker_owns_is_left_alone,

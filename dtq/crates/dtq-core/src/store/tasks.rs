@@ -81,6 +81,7 @@ pub trait TaskStore: Send + Sync {
     ///    priority.
     /// 2. If `Claim::owned_leases` is set, redelivers tasks of this queue that the worker owns but does not list there.
     ///    They keep their attempt and get a new lease (at most [`BATCH`]). No event, because no attempt began.
+    ///    With [`Claim::releases_unlisted`], it releases them instead.
     /// 3. Reclaims running tasks whose lease has expired (at most [`BATCH`]).
     ///    The attempt increases by one, the lost attempt is recorded as `WorkerLost`, and the caller
     ///    gets the task with a new lease. Events: `Reclaimed`, then `Started`.
@@ -265,6 +266,9 @@ pub struct Claim {
     pub sweep: bool,
     /// All leases that the worker owns in this queue. Set if the reply to an earlier claim may have been lost.
     pub owned_leases: Option<Vec<Lease>>,
+    /// True to settle the tasks that [`Self::owned_leases`] lacks with [`Transition::Release`], instead of redelivering
+    /// them. A worker whose large replies keep getting lost sets this, with a `max` of zero.
+    pub releases_unlisted: bool,
     /// Names of tasks that the worker cannot run. The claim skips them: they stay `queued` at their place and do not
     /// block other tasks.
     pub unknown: Vec<String>,
@@ -290,6 +294,7 @@ impl Claim {
             reclaim_until: None,
             sweep: false,
             owned_leases: None,
+            releases_unlisted: false,
             unknown: Vec::new(),
             accepts_suspect: false,
             quota: None,

@@ -71,7 +71,8 @@ buildable!(
         /// The number of used slots whose plain function still runs although its attempt has ended, by a timeout or a
         /// cancellation. Such a function keeps its slot until it returns.
         pub hanging: u32,
-        /// If the worker is stalled, what it cannot do. See [`Liveness::stalled`].
+        /// What the worker cannot do: because it is [stalled][`Liveness::stalled`], or because its store calls keep
+        /// failing although its heartbeats arrive.
         ///
         /// [`Liveness::stalled`]: https://docs.rs/dtq/latest/dtq/struct.Liveness.html#method.stalled
         pub stalled: Option<String>,

@@ -239,9 +239,11 @@ impl Finding {
                  log names"
                     .into()
             }
-            Kind::StalledWorker => "restart the worker, and check whether async task functions block their \
-                                    thread"
-                .into(),
+            Kind::StalledWorker => {
+                "restart the worker; its log says whether task functions block their thread, or its \
+                                    calls to the store fail"
+                    .into()
+            }
             Kind::LongRunning => "cancel the tasks if they are stuck, and set a `timeout` on the task function".into(),
             Kind::LateSchedule => format!("start a worker with --queues {queue}: only workers run schedules"),
             Kind::Memory => {

@@ -70,7 +70,8 @@ BEGIN
     PERFORM do_chores(_queue, chore_for_each('promote', _due));
 END $$;
 
--- Gives new leases to the tasks that the worker owns but does not know of, because a reply was lost.
+-- Gives new leases to the tasks that the worker owns but does not know of, because a reply was lost. With
+-- `releases_unlisted`, it releases them instead.
 CREATE FUNCTION redeliver(INOUT _claim claim, _queue queues, OUT _more boolean) LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
@@ -78,12 +79,17 @@ DECLARE
 BEGIN
     _more := false;
     _claim.lease := nextval('numbers');
-    FOR _task IN SELECT id, length(payload) AS bytes FROM tasks
+    FOR _task IN SELECT id, public_id, lease, attempt, length(payload) AS bytes FROM tasks
                  WHERE queue = _queue.id AND status_name(status) = 'running' AND lease_until >= _queue.min_time
                    AND worker = _claim.worker AND is_resumption = _claim.is_for_resumptions
                    AND NOT _claim.owned_leases @> jsonb_build_array(jsonb_build_object('id', public_id, 'lease', lease))
                  ORDER BY lease_until, id FOR NO KEY UPDATE
     LOOP
+        IF _claim.releases_unlisted THEN
+            PERFORM settle_one(jsonb_populate_record(NULL::settlement, jsonb_build_object(
+                'id', _task.public_id, 'lease', _task.lease, 'attempt', _task.attempt, 'outcome', 'release')), NULL);
+            CONTINUE;
+        END IF;
         CONTINUE WHEN NOT try_lock_lease(_task.id) OR finish_if_completed(lock_task(_task.id));
         _more := _claim.slots = 0;
         EXIT WHEN _more;

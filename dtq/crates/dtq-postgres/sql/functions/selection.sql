@@ -13,7 +13,7 @@
 -- A `Claim` and its progress. `slots`, `quota`, `bytes_left` and `skips_left` count down.
 CREATE TYPE claim AS (
     worker text, lease_ms bigint, slots int, unknown text[], quota_names text[], quota int, manifest text,
-    reclaim_until_ms bigint, accepts_suspect boolean, owned_leases jsonb,
+    reclaim_until_ms bigint, accepts_suspect boolean, owned_leases jsonb, releases_unlisted boolean,
     -- Set by the store:
     queue int, is_for_resumptions boolean, lease bigint, started bigint[], bytes_left bigint, due_schedules schedules[],
     has_requests_left boolean,

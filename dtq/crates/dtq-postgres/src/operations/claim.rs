@@ -159,6 +159,7 @@ fn claim_json(claim: &Claim) -> Value {
         "manifest": claim.manifest,
         "reclaim_until_ms": claim.reclaim_until.map(Timestamp::as_millis),
         "accepts_suspect": claim.accepts_suspect,
+        "releases_unlisted": claim.releases_unlisted.then_some(true),
         "owned_leases": claim.owned_leases.as_ref().map(|leases| Value::from_iter(leases.iter().map(lease_json))),
     }
 }

@@ -345,8 +345,8 @@ function delivery.start_resumptions(q, claim, priorities)
   return true
 end
 
--- Redelivers the tasks that the worker owns but does not know of. Returns false if the claim is full before that is
--- done.
+-- Redelivers the tasks that the worker owns but does not know of, or releases them if the claim says so. Returns false
+-- if the claim is full before that is done.
 function delivery.redeliver(q, claim, priorities)
   for priority in string.gmatch(priorities, '%d+') do
     local stream = q.root .. 'p' .. priority
@@ -358,7 +358,12 @@ function delivery.redeliver(q, claim, priorities)
       for _, pending in ipairs(page) do
         local entry = priority .. '-' .. pending[1]
         local fields = not claim.running[entry] and ready.read(q, entry)
-        if fields then
+        if fields and claim.releases then
+          local task = tasks.load(q, entry, fields)
+          task.started = q.now - pending[3]
+          task.worker = claim.worker
+          attempt.close(q, task, 'release', nil, '')
+        elseif fields then
           if claim.slots == 0 or claim.bytes <= 0 then return false end
           -- Claiming an entry resets its idle time. 0 is the minimum idle time, and JUSTID omits the fields from the
           -- reply.

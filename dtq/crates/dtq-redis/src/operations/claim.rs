@@ -70,6 +70,7 @@ struct RareArguments<'a> {
     quota: Option<QuotaArgument<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     running: Option<Vec<&'a str>>,
+    releases: bool,
 }
 
 #[derive(PartialEq, Serialize)]
@@ -86,6 +87,7 @@ impl<'a> RareArguments<'a> {
             unknown: &claim.unknown,
             quota: claim.quota.as_ref().map(|quota| QuotaArgument { names: &quota.names, max: quota.max }),
             running: claim.owned_leases.as_ref().map(entries),
+            releases: claim.releases_unlisted,
         }
     }
 }

@@ -2,18 +2,20 @@
 
 use std::collections::HashSet;
 
-use dtq_core::store::ClaimKind;
+use dtq_core::store::{ClaimKind, Transition};
 use dtq_core::types::Status;
 use rusqlite::params;
 
 use super::deliveries::Deliveries;
+use super::settle;
 use crate::errors::JobResult;
 use crate::lease_token::Token;
 use crate::limits::parked::Candidate;
 use crate::task_format::{head_and_body, status_code};
 use crate::transaction::QueueTxn;
 
-/// Redelivers tasks that the worker owns in the store and does not list in its claim, up to its free slots.
+/// Redelivers tasks that the worker owns in the store and does not list in its claim, up to its free slots, or releases
+/// them.
 pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobResult<()> {
     let Some(owned_leases) = &claimed.claim.owned_leases else { return Ok(()) };
     let tokens = owned_leases.iter().filter_map(|lease| lease.token.parse::<Token>().ok());
@@ -21,6 +23,10 @@ pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobRe
     for Candidate { head, body } in of_worker(txn, claimed)? {
         let is_other_kind = head.flags.is_resuming() != (claimed.claim.kind == ClaimKind::Resumptions);
         if is_other_kind || known.contains(&(head.seq, head.token)) {
+            continue;
+        }
+        if claimed.claim.releases_unlisted {
+            settle::apply(txn, &head, &Transition::Release, head.started_at)?;
             continue;
         }
         if claimed.free_slots() == 0 {

@@ -14,6 +14,7 @@
 --            unknown     names of the tasks that the worker does not know
 --            quota       `names` of tasks, and the `max` number of them to deliver
 --            running     if a reply to this worker may have been lost: the entries of all tasks that it runs
+--            releases    true to release its other tasks instead of redelivering them, and to do nothing else
 -- Reply  1 time of the store
 --        2 `more` if other tasks are ready, `others` if the worker knows none of those, `paused`, `undeclared` if the
 --          limits of the manifest are not stored, or empty
@@ -96,6 +97,7 @@ local function new_claim(ARGV)
   }
   if ARGV[8] then
     claim.forces_sweep = extra.sweep
+    claim.releases = extra.releases
     claim.running = extra.running and queue.set_of(extra.running) -- the set of entries that the worker has received
     if extra.quota then delivery.set_quota(claim, extra.quota.max) end
   end
@@ -288,10 +290,19 @@ local function claim_resumptions(q, claim)
   return reply(q, claim)
 end
 
+-- Releases the tasks that the worker owns but does not know of.
+local function release_unlisted(q, claim, is_for_resumptions)
+  local priorities, resumed = ready.split(claim.streams)
+  delivery.redeliver(q, claim, is_for_resumptions and resumed or priorities)
+  queue.close(q)
+  return reply(q, claim)
+end
+
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
   local claim = new_claim(ARGV)
   local state = read_state(q, claim)
+  if claim.releases then return release_unlisted(q, claim, ARGV[6] == 'resumptions') end
   if ARGV[6] == 'resumptions' then return claim_resumptions(q, claim) end
 
   if claim.running then claim.has_more = not delivery.redeliver(q, claim, state.priorities) end

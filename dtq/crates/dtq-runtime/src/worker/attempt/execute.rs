@@ -62,7 +62,7 @@ enum CheckpointRead {
     /// The attempt starts with this checkpoint, if there is one.
     Done(Option<Bytes>),
     Failed(Failure),
-    /// The lease is lost, the task is gone or may no longer start, or the worker is stopping.
+    /// The lease is lost, the task is gone or may no longer start, or the worker is stopping or gives way.
     MustNotStart,
 }
 
@@ -539,9 +539,10 @@ impl Executor {
     /// Reads the checkpoint of an earlier attempt. An attempt without it would start from the beginning and overwrite
     /// the saved state.
     async fn read_checkpoint(&self, delivery: &Delivery, token: &CancellationToken) -> CheckpointRead {
-        let mut outage = self.worker.outage("read a checkpoint");
-        let read = outage.until_answered(|| self.worker.store().get(&delivery.lease.task_id));
-        let Some(read) = self.worker.abort.run_until_cancelled(token.run_until_cancelled(read)).await.flatten() else {
+        let id = &delivery.lease.task_id;
+        let read = self.worker.read_or_give_way("read a checkpoint", id.queue(), || self.worker.store().get(id));
+        let Some(Some(Some(read))) = self.worker.abort.run_until_cancelled(token.run_until_cancelled(read)).await
+        else {
             return CheckpointRead::MustNotStart;
         };
         // The read may have waited through an outage, during which the task may have expired or lost its lease.

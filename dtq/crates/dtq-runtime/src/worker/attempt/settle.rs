@@ -1,15 +1,17 @@
 //! Settles finished attempts in batches. Attempts that end during a store call are settled by the next call,
 //! so no timer is needed. These batches are unrelated to the `batch` option of a task.
 
+use std::sync::OnceLock;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dtq_core::internal::failpoint;
-use dtq_core::store::{BATCH, Result, SettleOutcome, Settlement, Transition};
+use dtq_core::store::{BATCH, Result, SettleOutcome, Settlement, StoreError, Transition};
 use dtq_core::types::Status;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use crate::worker::by_queue::by_queue;
 use crate::worker::health::outage::Outage;
@@ -31,6 +33,9 @@ const MAX_CALLS: usize = 4;
 /// progress. Otherwise they could stop the claims from all other queues.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The operation that a worker reports if its settlements keep failing.
+const SETTLE: &str = "settle tasks";
+
 /// Settles finished attempts until all senders are dropped.
 pub(crate) async fn run(worker: &WorkerState, finished: &mut mpsc::UnboundedReceiver<Finished>) {
     by_queue(
@@ -49,13 +54,20 @@ async fn run_queue(worker: &WorkerState, mut finished: mpsc::UnboundedReceiver<F
     let mut received = Vec::new();
 
     while !attempts.is_done() {
-        let may_stall = can_stall_alone && attempts.uses_capacity();
+        let may_stall = can_stall_alone && attempts.uses_capacity() || !attempts.unsent.is_empty();
         tokio::select! {
             biased;
             Some(count) = calls.next() => attempts.mark_settled(count),
             count = finished.recv_many(&mut received, BATCH), if !attempts.is_closed => attempts.is_closed = count == 0,
             // `select!` also evaluates a disabled branch. The `async` block creates the timer only if it is polled.
-            () = async { tokio::time::sleep(STALL_TIMEOUT).await }, if may_stall => attempts.free_capacity(),
+            () = async { tokio::time::sleep(STALL_TIMEOUT).await }, if may_stall => {
+                if can_stall_alone {
+                    attempts.free_capacity();
+                }
+                if worker.giving_way.failing_operation() == Some(SETTLE) {
+                    stop_renewing(worker, &attempts.unsent);
+                }
+            }
         }
         attempts.extend(received.drain(..));
 
@@ -143,10 +155,14 @@ async fn settle(worker: &WorkerState, settlements: Vec<Settlement>) -> usize {
             worker.settlement_failed.fetch_or(!accepted, Ordering::AcqRel);
         }
     }
-    for settlement in &settlements {
+    stop_renewing(worker, &settlements);
+    settlements.len()
+}
+
+fn stop_renewing(worker: &WorkerState, settlements: &[Settlement]) {
+    for settlement in settlements {
         worker.leases.remove(&settlement.delivery.lease);
     }
-    settlements.len()
 }
 
 /// Returns true if the store has applied each settlement or found it stale. A panic counts as a rejection.
@@ -155,15 +171,27 @@ async fn try_send(worker: &WorkerState, settlements: &[Settlement], outage: &mut
 }
 
 /// Sends settlements until the store applies or rejects them. A retry is safe, because an applied settlement has no
-/// effect the second time. The leases are renewed meanwhile.
+/// effect the second time. The leases are renewed meanwhile, unless the worker must give way.
 async fn send(worker: &WorkerState, settlements: &[Settlement], outage: &mut Outage) -> Result<()> {
     failpoint::reach("settle", "before");
+    let failing_since = OnceLock::new();
+    let record_failure = |error: &StoreError| {
+        let since = *failing_since.get_or_init(Instant::now);
+        let queue = settlements.first().map(|first| first.delivery.lease.task_id.queue());
+        if queue.is_some_and(|queue| worker.giving_way.record_failure(SETTLE, queue, since, error)) {
+            stop_renewing(worker, settlements);
+        }
+    };
     let call = || async {
-        let _pending = worker.liveness.call("settle tasks");
+        let _pending = worker.liveness.call(SETTLE);
         let call_store = |current| worker.store().settle(current);
         // If a failover has delivered the task again, the store cannot tell the two leases apart. So the older one is
         // treated as stale, and its settlement is not sent.
-        worker.leases.unless_superseded(settlements, |one| &one.delivery.lease, SettleOutcome::Stale, call_store).await
+        worker
+            .leases
+            .unless_superseded(settlements, |one| &one.delivery.lease, SettleOutcome::Stale, call_store)
+            .await
+            .inspect_err(record_failure)
     };
     let replies = outage.until_answered(call).await.inspect_err(|error| {
         let tasks: Vec<_> = settlements.iter().map(|settlement| &settlement.delivery.lease.task_id).collect();
@@ -171,6 +199,7 @@ async fn send(worker: &WorkerState, settlements: &[Settlement], outage: &mut Out
              individually will run again when their leases expire");
     })?;
 
+    worker.giving_way.record_success(SETTLE);
     worker.pruner.count(settlements);
     // The settlements are applied, even if the program's log subscriber panics.
     catch_panic("settle", async {

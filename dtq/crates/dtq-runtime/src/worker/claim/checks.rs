@@ -50,16 +50,18 @@ impl ClaimLoop {
     /// Checks the queues at these positions.
     pub(super) fn check_all(&self, positions: Vec<usize>) -> BoxFuture<'_, ()> {
         boxed(async move {
-            let check = |position: usize| async move {
-                let queue = &self.queues[position];
-                match self.claim(queue, ClaimOptions::default()).await {
-                    Ok(claimed) => self.start_runs(&claimed.due_schedules).await,
-                    // The claims of the main loop report outages.
-                    Err(error) => tracing::debug!(queue = %queue.name, %error, "queue could not be checked"),
-                }
-            };
+            let check = |position: usize| self.check(&self.queues[position], ClaimOptions::default());
             join_boxed(positions.into_iter().map(check)).await;
         })
+    }
+
+    /// Sends a claim that asks for no tasks.
+    pub(super) async fn check(&self, queue: &Queue, options: ClaimOptions) {
+        match self.claim(queue, options).await {
+            Ok(claimed) => self.start_runs(&claimed.due_schedules).await,
+            // The claims of the main loop report outages.
+            Err(error) => tracing::debug!(queue = %queue.name, %error, "queue could not be checked"),
+        }
     }
 
     /// Starts the runs of due schedules.

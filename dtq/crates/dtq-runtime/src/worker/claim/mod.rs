@@ -21,8 +21,8 @@ use dtq_core::store::{BATCH, ClaimKind, Result, WaitRequest};
 use functions::{Functions, ThreadRequest};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use queue::Queue;
-use round::Round;
+use queue::{Queue, REDELIVERY_INTERVAL};
+use round::{ClaimOptions, Round};
 use schedule_runs::RunState;
 use tokio::time::Instant;
 
@@ -135,6 +135,13 @@ impl ClaimLoop {
 
         loop {
             self.idle.store(false, Ordering::Relaxed);
+            // The tasks of a pending claim would look lost, so the pause begins after the last round.
+            let is_pausing = self.worker().giving_way.is_pausing();
+            if is_pausing && rounds.is_empty() && !stopping.is_cancelled() {
+                boxed(self.give_way()).await;
+                state.activity.look_up_all();
+                continue;
+            }
             let redeliver = self.plan_redelivery(&mut state);
 
             let sizes = self.capacity.overlapping_claims();
@@ -152,7 +159,7 @@ impl ClaimLoop {
                 biased;
                 () = stopping.cancelled() => break,
                 Some(round) = rounds.next() => round,
-                Some(mut permits) = permits, if rounds.len() < state.max_rounds => {
+                Some(mut permits) = permits, if rounds.len() < state.max_rounds && !is_pausing => {
                     self.functions.reserve(&mut permits, &mut state.thread, &self.capacity);
                     let visits = state.activity.plan_round(std::mem::take(&mut state.follows_wait));
                     rounds.push(boxed(self.round(permits, visits, redeliver)));
@@ -166,6 +173,14 @@ impl ClaimLoop {
             state.record(&round);
         }
         let _ = tokio::time::timeout(NOTIFY_TIMEOUT, self.hand_over(&mut state)).await;
+    }
+
+    /// Releases the tasks whose delivery was lost, and waits a moment. See `health/giving_way.rs`.
+    async fn give_way(&self) {
+        for queue in self.queues.iter().filter(|queue| queue.redelivery_is_due(Instant::now())) {
+            self.check(queue, ClaimOptions::release_unlisted()).await;
+        }
+        self.worker().stopping.run_until_cancelled(tokio::time::sleep(REDELIVERY_INTERVAL)).await;
     }
 
     /// Returns true if the next round must request tasks whose delivery was lost.

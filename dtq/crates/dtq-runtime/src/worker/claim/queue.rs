@@ -12,7 +12,7 @@ use crate::registry::Registry;
 
 /// How often a worker requests a redelivery. It is not part of each claim, because the store then compares all leases
 /// that the worker owns.
-const REDELIVERY_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const REDELIVERY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often a worker checks for due schedules while it has no capacity. A run must not wait until a long task ends.
 pub(crate) const SCHEDULE_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,6 +36,8 @@ struct State {
     /// When the worker last checked for due schedules.
     schedules_checked: Instant,
     redelivery: Option<Redelivery>,
+    /// When the first claim failed since the latest successful one that asked for tasks.
+    failing_since: Option<Instant>,
 }
 
 /// Redelivery after a lost reply. If the reply to a claim is lost, the store has delivered tasks that the worker does
@@ -58,6 +60,7 @@ impl Queue {
             has_due_tasks: false,
             schedules_checked: Instant::now(),
             redelivery: None,
+            failing_since: None,
         };
         Self { name, weight, state: Mutex::new(state) }
     }
@@ -97,6 +100,16 @@ impl Queue {
     /// Returns true once after each claim that has left due tasks behind.
     pub(crate) fn take_due_tasks(&self) -> bool {
         std::mem::take(&mut lock(&self.state).has_due_tasks)
+    }
+
+    /// Records a failed claim, and returns since when the claims have been failing.
+    pub(crate) fn claim_failed(&self) -> Instant {
+        *lock(&self.state).failing_since.get_or_insert_with(Instant::now)
+    }
+
+    /// Records the reply to a claim that asked for tasks.
+    pub(crate) fn claim_succeeded(&self) {
+        lock(&self.state).failing_since = None;
     }
 
     /// Records that the reply to a claim may be lost.

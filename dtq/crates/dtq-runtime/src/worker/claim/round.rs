@@ -42,7 +42,18 @@ pub(super) struct ClaimOptions {
     accepts_suspect: bool,
     /// Also requests the tasks whose delivery was lost.
     redeliver: bool,
+    releases_unlisted: bool,
 }
+
+impl ClaimOptions {
+    /// Returns the options of a claim that releases the tasks whose delivery was lost.
+    pub(super) fn release_unlisted() -> Self {
+        Self { redeliver: true, releases_unlisted: true, ..Self::default() }
+    }
+}
+
+/// The operation that a worker reports if its claims keep failing.
+const RECEIVE: &str = "receive tasks";
 
 impl ClaimLoop {
     /// Claims from the queues in `visits` until `permits` are used up, which are at most a batch.
@@ -114,8 +125,13 @@ impl ClaimLoop {
         // A redelivery may itself return a suspect, so its claim accepts no other one.
         let isolation = if redeliver || !self.claims_tasks() { None } else { self.worker().isolation.try_claim() };
         let accepts_suspect = isolation.is_some();
-        let options =
-            ClaimOptions { max: permits.count(), quota: self.functions.quota(permits), accepts_suspect, redeliver };
+        let options = ClaimOptions {
+            max: permits.count(),
+            quota: self.functions.quota(permits),
+            accepts_suspect,
+            redeliver,
+            releases_unlisted: false,
+        };
         let mut claimed = match self.claim(queue, options).await {
             Ok(claimed) => claimed,
             Err(error) => {
@@ -165,7 +181,7 @@ impl ClaimLoop {
     }
 
     async fn send_claim(&self, queue: &Queue, options: ClaimOptions) -> Result<ClaimReply> {
-        let ClaimOptions { max, quota, accepts_suspect, redeliver } = options;
+        let ClaimOptions { max, quota, accepts_suspect, redeliver, releases_unlisted } = options;
         let worker = self.worker();
         let part = worker.manifest.queues.get(&queue.name);
         if self.claims_tasks() {
@@ -186,6 +202,7 @@ impl ClaimLoop {
             kind: self.kind,
             reclaim_until,
             owned_leases: if redeliver { Some(worker.leases.of_queue(&queue.name)) } else { None },
+            releases_unlisted,
             unknown: worker.unknown_tasks.names(),
             accepts_suspect,
             quota,
@@ -196,22 +213,16 @@ impl ClaimLoop {
         // claim, because a declaration that completes meanwhile may not have applied to it.
         let strays = worker.manifest.strays.get(&queue.name);
         let undeclared_strays = strays.filter(|part| !part.is_declared());
-        let claimed = worker
-            .store()
-            .claim(claim)
-            .await
-            .inspect_err(|_| worker.contact.record_failure(&queue.name, worker.store()));
+        let claimed = worker.store().claim(claim).await;
         if reclaim_until.is_some() {
             failpoint::reach("reclaim", "applied");
         }
 
-        if let Err(error) = &claimed
-            && error.may_be_applied()
-        {
-            queue.reply_lost(worker.config.lease, Instant::now());
-        }
-        let mut claimed = claimed?;
+        let mut claimed = claimed.inspect_err(|error| self.record_failure(queue, error))?;
         self.record_reply(queue, part, &claimed);
+        if max > 0 {
+            queue.claim_succeeded();
+        }
         if redeliver {
             queue.redelivered(Instant::now());
         }
@@ -227,10 +238,22 @@ impl ClaimLoop {
         Ok(claimed)
     }
 
+    fn record_failure(&self, queue: &Queue, error: &StoreError) {
+        let worker = self.worker();
+        worker.contact.record_failure(&queue.name, worker.store());
+        worker.giving_way.record_failure(RECEIVE, &queue.name, queue.claim_failed(), error);
+        if error.may_be_applied() {
+            queue.reply_lost(worker.config.lease, Instant::now());
+        }
+    }
+
     /// Records what a successful claim says about its queue, lost attempts and the queue's `part` of the manifest.
     fn record_reply(&self, queue: &Queue, part: Option<&Part>, claimed: &ClaimReply) {
         if self.claims_tasks() {
             queue.claimed(claimed);
+        }
+        if !claimed.deliveries.is_empty() {
+            self.worker().giving_way.record_success(RECEIVE);
         }
         log_lost(&claimed.lost);
         for attempt in &claimed.lost {

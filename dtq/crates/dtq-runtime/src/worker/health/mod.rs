@@ -2,6 +2,7 @@
 
 pub(crate) mod contact;
 pub mod counts;
+pub(crate) mod giving_way;
 pub(crate) mod liveness;
 pub(crate) mod observer;
 pub(crate) mod outage;

@@ -99,6 +99,7 @@ impl Sender<'_> {
 
         for queue in self.scope.queues() {
             let is_new_contact = worker.contact.heartbeat_at(queue, reply.now);
+            worker.giving_way.record_heartbeat(queue, follows_failure);
             // The store may be reachable only for a moment: renew the leases now.
             if is_new_contact || follows_failure {
                 worker.leases.renew_at_once(|lease| lease.task_id.queue() == queue);

@@ -10,12 +10,12 @@ pub(crate) mod unknown_tasks;
 
 use std::io;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use dtq_core::build;
 use dtq_core::internal::ids;
-use dtq_core::store::Store;
-use dtq_core::types::{Timestamp, WorkerId, WorkerInfo};
+use dtq_core::store::{Store, StoreError};
+use dtq_core::types::{QueueName, Timestamp, WorkerId, WorkerInfo};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -29,6 +29,7 @@ use self::slots::Slots;
 use self::unknown_tasks::UnknownTasks;
 use super::health::contact::StoreContact;
 use super::health::counts::AttemptMetrics;
+use super::health::giving_way::GivingWay;
 use super::health::liveness::Liveness;
 use super::health::outage::{Outage, SharedOutage};
 use super::pruning::Pruner;
@@ -58,6 +59,7 @@ pub(crate) struct WorkerState {
     pub(crate) unknown_tasks: UnknownTasks,
     postponements: Postponements,
     pub(crate) contact: StoreContact,
+    pub(crate) giving_way: GivingWay,
     pub(crate) counts: Arc<AttemptMetrics>,
     pub(crate) shared_outage: Arc<SharedOutage>,
     pub(crate) liveness: Liveness,
@@ -108,6 +110,7 @@ impl WorkerState {
             unknown_tasks,
             postponements: Postponements::default(),
             contact: StoreContact::new(config.heartbeat_timeout()),
+            giving_way: GivingWay::new(config.heartbeat_interval()),
             counts: Arc::default(),
             shared_outage: Arc::default(),
             liveness: Liveness::new(config.stall_timeout),
@@ -139,7 +142,7 @@ impl WorkerState {
             threads: count(self.config.threads),
             busy_threads: count(self.slots.busy_threads()),
             hanging: count(self.slots.hanging()),
-            stalled: self.liveness.stalled().map(str::to_owned),
+            stalled: self.liveness.stalled().or_else(|| self.giving_way.failing_operation()).map(str::to_owned),
             version: self.config.version.clone(),
             longest_running: self.leases.longest(),
             manifest: self.manifest.hash.clone(),
@@ -152,5 +155,26 @@ impl WorkerState {
     /// Returns the outage state of one loop. `operation` names its store call in log lines.
     pub(crate) fn outage(&self, operation: &'static str) -> Outage {
         Outage::new(operation, &self.shared_outage)
+    }
+
+    /// Repeats a read that a claimed task needs, until the store answers it. Returns `None` if the worker must give way
+    /// instead.
+    pub(crate) async fn read_or_give_way<T, F: Future<Output = Result<T, StoreError>>>(
+        &self,
+        operation: &'static str,
+        queue: &QueueName,
+        read: impl Fn() -> F,
+    ) -> Option<Result<T, StoreError>> {
+        let failing_since = OnceLock::new();
+        let call = || async {
+            let reply = read().await;
+            let Err(error) = &reply else {
+                self.giving_way.record_success(operation);
+                return reply.map(Some);
+            };
+            let since = *failing_since.get_or_init(Instant::now);
+            if self.giving_way.record_failure(operation, queue, since, error) { Ok(None) } else { reply.map(Some) }
+        };
+        self.outage(operation).until_answered(call).await.transpose()
     }
 }
