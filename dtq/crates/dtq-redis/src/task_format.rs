@@ -17,8 +17,8 @@ pub(crate) use dtq_core::internal::codec::json;
 pub(crate) use dtq_core::store::remote::{instant, millis};
 use dtq_core::types::{
     Attempt, Buildable, Delivery, ErrorKind, Failure, FailureHandler, Fields, Idempotency, Metadata, NewTask,
-    OnDeadLetter, Policy, Priority, QueueName, Record, RequeueInfo, Status, StepKind, TaskId, TaskSummary, Timestamp,
-    Unique, UniqueMode, WorkerId, WorkflowStep,
+    OnDeadLetter, Policy, Priority, QueueName, Record, RequeueInfo, Status, StepDeadline, StepKind, TaskId,
+    TaskSummary, Timestamp, Unique, UniqueMode, WorkerId, WorkflowStep,
 };
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -135,6 +135,8 @@ pub(crate) struct Options {
     step_kind: Option<StepKind>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     inherits_protection: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    step_deadline: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     was_step: Option<Step>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -271,6 +273,7 @@ impl Options {
                 step: None,
                 step_kind: None,
                 inherits_protection: false,
+                step_deadline: None,
                 was_step: None,
             }
         )
@@ -279,6 +282,10 @@ impl Options {
     /// See [`Delivery::protects_steps`](dtq_core::types::Delivery::protects_steps).
     pub(crate) fn protects_steps(&self) -> bool {
         self.inherits_protection || matches!(self.step_kind, Some(StepKind::Cleanup | StepKind::Pivot))
+    }
+
+    pub(crate) fn step_deadline(&self) -> Option<Timestamp> {
+        self.step_deadline.map(Timestamp::from_millis)
     }
 
     fn of_task(task: &NewTask) -> Self {
@@ -290,6 +297,7 @@ impl Options {
             step: task.awaited_step().map(Step::of),
             step_kind: task.awaited_step().and_then(|step| unless_default(step.kind, StepKind::Run)),
             inherits_protection: task.awaited_step().is_some_and(|step| step.inherits_protection),
+            step_deadline: task.awaited_step().and_then(|step| step.deadline).map(instant),
             ordered: task.ordered,
             on_failure: task.on_failure.as_deref().map(Handler::of),
             meta: task.metadata.clone(),
@@ -584,6 +592,8 @@ struct Description {
     is_started_workflow: bool,
     wants_dead_letter: bool,
     has_waiters: bool,
+    is_joined: bool,
+    was_attempted: bool,
 }
 
 impl Description {
@@ -627,6 +637,11 @@ impl Description {
             blocked_by: None,
             is_shared: self.has_waiters,
             step_kind: options.step_kind,
+            step_deadline: options.step_deadline().map(|at| StepDeadline {
+                at,
+                has_other_callers: self.has_waiters || self.is_joined || options.step.is_none(),
+                was_attempted: self.was_attempted,
+            }),
             started_at: if self.worker.is_some() { instant(self.started) } else { None },
             worker: self.worker.map(WorkerId::named),
             finished_at: instant(self.ended),

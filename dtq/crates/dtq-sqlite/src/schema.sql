@@ -98,6 +98,7 @@ CREATE TABLE tasks (
     crashes       INTEGER NOT NULL DEFAULT 0, -- how many attempts were lost with their worker
     new_priority  INTEGER,          -- replaces the priority in its id, after a merged call or a change
     schedule      TEXT,             -- the schedule whose later runs supersede its retries
+    deadline      INTEGER,          -- of the step that created it
     -- Manual actions after it had finished:
     requeues      INTEGER NOT NULL DEFAULT 0, -- number of requeues
     earlier       INTEGER NOT NULL DEFAULT 0, -- attempts before the latest requeue

@@ -61,7 +61,7 @@ macro_rules! head_and_body {
     () => {
         concat!(
             $crate::task_format::head!(),
-            ", name, CASE WHEN length(payload) <= 65536 THEN payload END AS small_payload, grp, meta"
+            ", name, CASE WHEN length(payload) <= 65536 THEN payload END AS small_payload, grp, meta, deadline"
         )
     };
 }
@@ -144,6 +144,8 @@ bitflags::bitflags! {
         const SHARED = 1 << 11;
         /// The cancellation of the workflow was requested during this attempt, so a retry has no delay.
         const INTERRUPTED = 1 << 12;
+        /// The task is a step, and has returned to the backlog after a settlement.
+        const ATTEMPTED = 1 << 13;
         /// The task has rows in `group_order`.
         const ORDERED = 1 << 14;
         /// The ordered task holds its group while it is a dead letter.
@@ -376,13 +378,14 @@ pub(crate) struct Head {
     pub(crate) result_len: u64,
 }
 
-/// The name, payload, group and metadata of a task.
+/// The name, payload, group, metadata and deadline of a task.
 pub(crate) struct Body {
     pub(crate) name: String,
     /// `None` if it is large.
     payload: Option<Bytes>,
     pub(crate) group: Option<String>,
     pub(crate) metadata: Metadata,
+    pub(crate) deadline: Option<Timestamp>,
     /// The part that is damaged, if any. Such a task does not start.
     pub(crate) damaged: Option<&'static str>,
 }
@@ -637,6 +640,7 @@ impl Body {
             payload,
             group: row.get(col!("grp"))?,
             metadata: metadata.unwrap_or_default(),
+            deadline: row.get::<Option<i64>>(col!("deadline"))?.map(Timestamp::from_millis),
             damaged,
         })
     }
@@ -681,6 +685,7 @@ pub(crate) fn delivery(id: TaskId, head: &Head, body: Body, payload: Bytes, gran
         crashes: head.crashes,
         resumes: head.flags.has_checkpoint(),
         protects_steps: head.flags.intersects(TaskFlags::CLEANUP | TaskFlags::PIVOT | TaskFlags::INHERITS_PROTECTION),
+        deadline: body.deadline,
         metadata: body.metadata,
     }
 }
@@ -784,6 +789,7 @@ pub(crate) const fn transition_code(transition: &Transition) -> i64 {
         Transition::Suspend(_) => 9,
         Transition::RateLimited { .. } => 10,
         Transition::Postpone { .. } => 11,
+        Transition::Dropped { .. } => 12,
     }
 }
 

@@ -437,6 +437,14 @@ pub enum Transition {
         /// Why the task was cancelled.
         reason: String,
     },
+    /// `running` to `cancelled`: the worker has not started a step, because it was claimed after its
+    /// [deadline](crate::types::WorkflowStep::deadline). As with [`cancel_steps`](super::StepStore::cancel_steps), the
+    /// task releases its idempotency key, and becomes `queued` instead if another caller has joined it meanwhile. Its
+    /// effect is not in doubt.
+    Dropped {
+        /// Why the step did not start.
+        reason: String,
+    },
     /// `running` back to `queued`, with the same attempt number and a new fencing token. Event: `Released`.
     Release,
 }
@@ -453,6 +461,7 @@ impl Transition {
             | Self::Snooze { .. }
             | Self::Suspend(_)
             | Self::Cancelled { .. }
+            | Self::Dropped { .. }
             | Self::Release => None,
         }
     }
@@ -466,7 +475,7 @@ impl Transition {
             Self::Suspend(_) => Status::Waiting,
             Self::Failed { .. } if dead_letter => Status::DeadLettered,
             Self::Failed { .. } => Status::Failed,
-            Self::Cancelled { .. } => Status::Cancelled,
+            Self::Cancelled { .. } | Self::Dropped { .. } => Status::Cancelled,
             Self::RateLimited { .. } | Self::Release => Status::Queued,
         }
     }

@@ -75,6 +75,8 @@ pub struct Delivery {
     /// True for a compensation, a final step, a pivot, and a task that
     /// [inherits their protection](super::WorkflowStep::inherits_protection).
     pub protects_steps: bool,
+    /// The [deadline](super::WorkflowStep::deadline) of the step that created the task.
+    pub deadline: Option<Timestamp>,
     /// The metadata.
     pub metadata: Metadata,
 }

@@ -315,6 +315,9 @@ buildable!(
         pub is_shared: bool,
         /// The part that it plays in a saga. `None` for an ordinary step or task.
         pub step_kind: Option<StepKind>,
+        /// The deadline of the step that created it.
+        #[doc(hidden)]
+        pub step_deadline: Option<super::StepDeadline>,
         /// The task that the store enqueues if this one fails permanently.
         pub on_failure: Option<FailureHandler>,
         /// When the attempt that is running or that succeeded was claimed. [`Record::attempts`] has the other attempts.
@@ -371,6 +374,7 @@ impl fmt::Debug for Record {
             .field("blocked_by", &self.blocked_by)
             .field("is_shared", &self.is_shared)
             .field("step_kind", &self.step_kind)
+            .field("step_deadline", &self.step_deadline)
             .field("on_failure", &self.on_failure)
             .field("started_at", &self.started_at)
             .field("worker", &self.worker)
@@ -454,6 +458,7 @@ impl Record {
             blocked_by: None,
             is_shared: false,
             step_kind: None,
+            step_deadline: None,
             on_failure: None,
             started_at: None,
             worker: None,

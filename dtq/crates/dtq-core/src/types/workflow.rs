@@ -31,6 +31,20 @@ pub struct WorkflowStep {
     /// True if the workflow is itself a compensation, a final step or a pivot, or part of one. An operator then needs
     /// force to cancel this task, too.
     pub inherits_protection: bool,
+    /// When the timeout of the workflow or of one of its ancestors ends. The store only keeps it, and a worker that
+    /// claims the task later decides whether it may still start.
+    pub deadline: Option<Timestamp>,
+}
+
+/// The [deadline](WorkflowStep::deadline) of a step, and the facts that decide whether it applies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StepDeadline {
+    /// The deadline.
+    pub at: Timestamp,
+    /// True if another step has waited for the task, or a client has enqueued or requeued it.
+    pub has_other_callers: bool,
+    /// True if the task has returned to its queue after a claim, for example for a retry or a snooze.
+    pub was_attempted: bool,
 }
 
 /// What a workflow wants from the task of a [`WorkflowStep`].
@@ -65,6 +79,7 @@ impl WorkflowStep {
             declared_at: None,
             kind: StepKind::Run,
             inherits_protection: false,
+            deadline: None,
         }
     }
 }

@@ -7,7 +7,7 @@
 -- A `WorkflowStep`.
 CREATE TYPE new_step AS (
     workflow text, number bigint, part bigint, previous text, first_after_requeue bigint, declared_at_ms bigint,
-    kind text, inherits_protection boolean
+    kind text, inherits_protection boolean, deadline_ms bigint
 );
 
 -- Returns the row of a step that waits for a task.
@@ -28,12 +28,12 @@ END $$;
 CREATE FUNCTION adopt_tasks(_queue int, _steps new_step[], _ids text[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     WITH adopted AS (
-        INSERT INTO parents (task, queue, workflow, number, kind, inherits_protection)
-        SELECT id_of(_ids[ordinality]), _queue, workflow, number, kind, inherits_protection
+        INSERT INTO parents (task, queue, workflow, number, kind, inherits_protection, deadline)
+        SELECT id_of(_ids[ordinality]), _queue, workflow, number, kind, inherits_protection, from_millis(deadline_ms)
         FROM unnest(_steps) WITH ORDINALITY
         ON CONFLICT (task) DO UPDATE
         SET workflow = excluded.workflow, number = excluded.number, kind = excluded.kind,
-            inherits_protection = excluded.inherits_protection, is_only_for_steps = true
+            inherits_protection = excluded.inherits_protection, deadline = excluded.deadline, is_only_for_steps = true
     )
     INSERT INTO steps
     SELECT step.*

@@ -134,9 +134,12 @@ CREATE TYPE claim_report AS (
     next_due_ms bigint, next_upkeep_ms bigint
 );
 
-CREATE FUNCTION protects_steps(_step bigint) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
+-- Returns the fields of a delivery that only a step has.
+CREATE FUNCTION step_of_delivery(_task bigint) RETURNS json LANGUAGE plpgsql STABLE AS $$
 BEGIN
-    RETURN EXISTS (SELECT FROM parents WHERE task = _step AND (kind IN ('pivot', 'cleanup') OR inherits_protection));
+    RETURN json_build_object('protects_steps', kind IN ('pivot', 'cleanup') OR inherits_protection,
+                             'deadline', to_millis(deadline))
+    FROM parents WHERE task = _task;
 END $$;
 
 -- When the first lease of a queue ends.
@@ -161,7 +164,7 @@ BEGIN
             SELECT public_id AS id, name, attempt, priority, crashes, metadata,
                    is_reclaimed, is_suspect, has_checkpoint,
                    concerns_others(has_key_or_order(idempotency_key, unique_key, ordering), is_step, is_shared),
-                   is_step AND protects_steps(id) AS protects_steps,
+                   CASE WHEN is_step THEN step_of_delivery(id) END AS step,
                    to_millis(waiting_since) AS ready_at, to_millis(expires_at) AS expires_at,
                    max_attempts, max_crashes, timeout_ms, retention_ms, ttl_ms, dead_letter, workflow) AS delivery;
         IF is_overdue() THEN

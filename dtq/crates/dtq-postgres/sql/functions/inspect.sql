@@ -29,12 +29,14 @@ BEGIN
     SELECT coalesce(json_agg(json_build_object('task', task_json(own, max_failures()), 'progress', progress,
                                                'log', CASE WHEN log_end > 0 THEN read_log(id, 0, lines_in_record())
                                                            ELSE '[]' END,
-                                               'parent', CASE WHEN is_step THEN parent_of(id) END,
+                                               'parent', to_json(parent), 'deadline', to_millis(parent.deadline),
+                                               'was_attempted', settled_as IS NOT NULL OR attempt > 1,
                                                'blocked_by', CASE WHEN status = 'waiting' THEN blocker(id) END)), '[]'),
            ARRAY(SELECT unnest(array_agg(ARRAY[payload, result, checkpoint]))),
            bool_or(finished_at IS NOT NULL)
     INTO _reply.body, _reply.attachments, _has_finished_task
-    FROM unnest(_ids) AS wanted, task_with_id(wanted) AS own LEFT JOIN reports ON task = id;
+    FROM unnest(_ids) AS wanted, task_with_id(wanted) AS own LEFT JOIN reports ON reports.task = id
+         LEFT JOIN LATERAL (SELECT * FROM parents WHERE is_step AND parents.task = id LIMIT 1) AS parent ON true;
     -- Other calls see a transition before it is durable, but a caller may act on a result. So the reply must wait for
     -- the disk first.
     IF _has_finished_task AND has_sequence_privilege('flushes', 'UPDATE') THEN

@@ -120,10 +120,15 @@ BEGIN
         _task.workflow := true;
         _task.max_attempts := NULL;
     END IF;
+    IF _settlement.outcome = 'dropped' AND _task.cancel_reason IS NULL THEN
+        UPDATE steps SET has_dropped = true WHERE task = _task.id AND NOT is_shared;
+        UPDATE parents SET is_dropped = true WHERE task = _task.id;
+    END IF;
     IF _settlement.outcome = 'succeeded' THEN
         _task.result := _result;
         RETURN finish(_task, 'succeeded');
-    ELSIF _settlement.outcome = 'cancelled' OR _task.cancel_reason IS NOT NULL AND NOT _task.workflow_started THEN
+    ELSIF _settlement.outcome IN ('cancelled', 'dropped')
+          OR _task.cancel_reason IS NOT NULL AND NOT _task.workflow_started THEN
         -- Another attempt would ignore the request. A workflow reads it, and decides itself when it ends.
         RETURN finish_as_cancelled(_task, coalesce(_task.cancel_reason, _settlement.message));
     ELSIF _settlement.outcome = 'suspend' THEN

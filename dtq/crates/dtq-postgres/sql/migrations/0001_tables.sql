@@ -333,6 +333,7 @@ CREATE TABLE IF NOT EXISTS parents (
     task                bigint PRIMARY KEY,
     number              bigint NOT NULL,
     check_at            timestamptz,  -- of a `KeptStep`
+    deadline            timestamptz,  -- see `WorkflowStep::deadline`
     queue               int NOT NULL,  -- of the task
     inherits_protection boolean NOT NULL,
     is_only_for_steps   boolean NOT NULL DEFAULT true,   -- no other caller has enqueued or requeued the task

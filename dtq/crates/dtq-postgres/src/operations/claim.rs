@@ -73,11 +73,18 @@ struct StartedTask {
     is_suspect: bool,
     has_checkpoint: bool,
     concerns_others: bool,
-    protects_steps: bool,
+    step: Option<Step>,
     ready_at: Time,
     expires_at: Option<Time>,
     #[serde(flatten)]
     policy: Policy,
+}
+
+/// The result of `step_of_delivery`.
+#[derive(Default, Deserialize)]
+struct Step {
+    protects_steps: bool,
+    deadline: Option<Time>,
 }
 
 #[derive(Deserialize)]
@@ -168,6 +175,7 @@ impl StartedTask {
     fn into_delivery(self, lease: i64, payload: Bytes, now: Timestamp) -> Delivery {
         let token = format!("{}.{lease}{}", self.id.number(), if self.concerns_others { CONCERNS_OTHERS } else { "" });
         let grant = (self.id.number(), lease);
+        let step = self.step.unwrap_or_default();
         Delivery {
             enqueued_at: enqueued_at(&self.id),
             lease: Lease::new(self.id, self.attempt, token, grant),
@@ -182,7 +190,8 @@ impl StartedTask {
             suspect: self.is_suspect,
             crashes: self.crashes,
             resumes: self.has_checkpoint,
-            protects_steps: self.protects_steps,
+            protects_steps: step.protects_steps,
+            deadline: step.deadline.map(Timestamp::from),
             metadata: self.metadata.unwrap_or_default(),
         }
     }

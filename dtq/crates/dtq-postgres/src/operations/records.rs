@@ -9,7 +9,7 @@ use dtq_core::store::{
 };
 use dtq_core::types::{
     Attempt, ErrorKind, Failure, FailureHandler, Metadata, Policy, Priority, QueueName, Record, RequeueInfo, Status,
-    StepKind, TaskId, TaskSummary, Timestamp, WorkerId,
+    StepDeadline, StepKind, TaskId, TaskSummary, Timestamp, WorkerId,
 };
 use serde::Deserialize;
 use serde_json::Value;
@@ -69,6 +69,8 @@ struct TaskWithReports {
     progress: Option<StoredProgress>,
     log: Vec<LogChunk>,
     parent: Option<Parent>,
+    deadline: Option<Time>,
+    was_attempted: bool,
     blocked_by: Option<TaskId>,
 }
 
@@ -76,6 +78,7 @@ struct TaskWithReports {
 struct Parent {
     workflow: String,
     kind: StepKind,
+    is_only_for_steps: bool,
 }
 
 #[derive(Deserialize)]
@@ -243,6 +246,7 @@ impl Task {
             parent: None,
             blocked_by: None,
             step_kind: None,
+            step_deadline: None,
             progress: None,
             log: Vec::new(),
             checkpoint: None,
@@ -252,7 +256,8 @@ impl Task {
 
 impl TaskWithReports {
     fn into_record(self, attachments: &mut Attachments) -> Record {
-        let Self { task, progress, log, parent, blocked_by } = self;
+        let Self { task, progress, log, parent, deadline, was_attempted, blocked_by } = self;
+        let has_other_callers = task.is_shared || parent.as_ref().is_some_and(|parent| !parent.is_only_for_steps);
         let [payload, result, checkpoint] = std::array::from_fn(|_| attachments.take());
         build!(Record {
             payload: payload.unwrap_or_default(),
@@ -260,6 +265,7 @@ impl TaskWithReports {
             parent: parent.as_ref().and_then(|parent| parent.workflow.parse().ok()),
             blocked_by,
             step_kind: parent.map(|parent| parent.kind).filter(|kind| *kind != StepKind::Run),
+            step_deadline: deadline.map(|at| StepDeadline { at: at.into(), has_other_callers, was_attempted }),
             progress: progress.map(StoredProgress::into_progress),
             log: LogChunk::latest_lines(log),
             checkpoint,

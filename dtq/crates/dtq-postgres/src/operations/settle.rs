@@ -63,6 +63,7 @@ fn settlement_json(settlement: &Settlement) -> Value {
         Transition::RateLimited { delay, .. } => object! { "outcome": "rate_limited", "delay_ms": millis(*delay) },
         Transition::Failed { .. } => object! { "outcome": "failed" },
         Transition::Cancelled { reason } => object! { "outcome": "cancelled", "message": cancel_reason(reason) },
+        Transition::Dropped { reason } => object! { "outcome": "dropped", "message": cancel_reason(reason) },
         Transition::Release => object! { "outcome": "release" },
         Transition::Suspend(Suspension { until, wakes, writes, waits_for }) => {
             let until = until.filter(|until| *until < Timestamp::NEVER).map(Timestamp::as_millis);

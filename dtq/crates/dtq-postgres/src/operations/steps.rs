@@ -122,5 +122,6 @@ fn step_json(step: &WorkflowStep) -> Value {
         "declared_at_ms": step.declared_at.map(Timestamp::as_millis),
         "kind": step.kind,
         "inherits_protection": step.inherits_protection,
+        "deadline_ms": step.deadline.map(Timestamp::as_millis),
     }
 }

@@ -204,12 +204,13 @@ end
 
 -- Ends the attempt of a running task, and returns the new status of the task. The caller sets `task.started` and
 -- `task.worker`.
--- outcome    succeeded, retry, snooze, rate_limited, suspend, release, failed, cancelled, or lost (the worker is gone)
+-- outcome    succeeded, retry, snooze, rate_limited, suspend, release, failed, cancelled, dropped, or lost (the
+--            worker is gone)
 -- delay      ms, for retry, snooze and rate_limited; for suspend the due time, see `suspend`
 -- kind       the kind of the failure, or empty. A snooze may have a failure, too.
 -- text       the message of the failure, except for these outcomes:
 --              succeeded   the result, or nil
---              cancelled   the reason
+--              cancelled   the reason, as for dropped
 --              suspend     `<wakes> <writes> <waits_for>`
 function attempt.close(q, task, outcome, delay, kind, text)
   local entry = task.entry
@@ -220,6 +221,10 @@ function attempt.close(q, task, outcome, delay, kind, text)
   if outcome == 'succeeded' then
     attempt.finish(q, task, 'succeeded', text)
     return 'succeeded'
+  end
+  if outcome == 'dropped' then
+    if not reason then task.record.dropped = task.options.step end
+    outcome = 'cancelled'
   end
   if may_be_awaited(task.options) then flags.set(task, flags.ATTEMPTED) end
   -- For `workflows.failure_stage`: the effect of a task that has cancelled itself is not in doubt.

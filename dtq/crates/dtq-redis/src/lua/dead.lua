@@ -71,6 +71,7 @@ local function reset(q, task, changes)
   options.crashes = nil
   options.step = changes.step
   options.inherits_protection = changes.inherits_protection
+  if changes.step then options.step_deadline = changes.step_deadline end
   flags.clear(task, flags.CREATOR_LEFT)
   flags.clear(task, flags.JOINED)
   task.attempt = 1
@@ -81,7 +82,8 @@ end
 -- Requeues a finished task. The caller has checked `dead.obstacle`. The task keeps its id, and its attempts begin at 1.
 -- `changes` may have:
 --   payload, payload_hash       the new arguments
---   step, inherits_protection   the step that the task now performs
+--   step, step_deadline,
+--   inherits_protection         the step that the task now performs
 --   mode                        see `RequeueMode`
 function dead.requeue(q, task, changes)
   finished.remove(q, task)

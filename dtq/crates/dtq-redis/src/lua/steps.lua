@@ -71,7 +71,9 @@ local function continue_previous(q, call, step, how)
   if obstacle == 'has_steps' then return refuse(to, step, id, 'has steps that have not ended') end
   if obstacle then return refuse(to, step, owner, 'owns one of its keys') end
 
-  dead.requeue(to, task, { step = step, inherits_protection = call.options.inherits_protection })
+  dead.requeue(to, task, {
+    step = step, step_deadline = call.options.step_deadline, inherits_protection = call.options.inherits_protection,
+  })
   return own(to, id)
 end
 

@@ -52,7 +52,8 @@
 --   on_failure                             see on_failure.lua
 --   meta                                   the metadata: an object of strings
 --   step, was_step                         see workflows.lua; `was_step`: its step before it was requeued
---   step_kind, inherits_protection         see `WorkflowStep`
+--   step_kind, inherits_protection,
+--   step_deadline                          see `WorkflowStep`
 --   idempotency_key, unique_key, ..        see keys.lua
 --   merges                                 see merging.lua
 --   payload_hash                           of a task with a key: equal arguments have the same one, see canonical.rs
@@ -558,6 +559,8 @@ function tasks.describe(task, failures)
     is_started_workflow = tasks.is_started_workflow(task) or nil,
     wants_dead_letter = flags.has(task, flags.WANTS_DEAD_LETTER) or nil,
     has_waiters = flags.has(task, flags.WAITERS) or nil,
+    is_joined = flags.has(task, flags.JOINED) or nil,
+    was_attempted = flags.has(task, flags.ATTEMPTED) or nil,
   })
 end
 

@@ -191,6 +191,7 @@ fn write_transition(command: &mut Cmd, transition: &Transition) {
             command.arg("failed").arg("").arg(failure.kind.as_str()).arg(&failure.message)
         }
         Transition::Cancelled { reason } => command.arg("cancelled").arg("").arg("").arg(reason),
+        Transition::Dropped { reason } => command.arg("dropped").arg("").arg("").arg(reason),
         Transition::Release => command.arg("release").arg("").arg("").arg(""),
     };
 }

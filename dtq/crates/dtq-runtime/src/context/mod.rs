@@ -63,6 +63,8 @@ struct Inner {
     task: &'static str,
     lease: Lease,
     protects_steps: bool,
+    step_deadline: Option<Timestamp>,
+    claimed_at: Timestamp,
     metadata: Metadata,
     policy: Policy,
     enqueued_at: Timestamp,
@@ -102,6 +104,8 @@ impl Context {
             task,
             lease: delivery.lease.clone(),
             protects_steps: delivery.protects_steps,
+            step_deadline: delivery.deadline,
+            claimed_at: delivery.claimed_at,
             metadata: delivery.metadata.clone(),
             policy: delivery.policy,
             enqueued_at: delivery.enqueued_at,
@@ -128,6 +132,8 @@ impl Context {
             task: "detached",
             lease: Lease { task_id, attempt: 1, token: String::new(), grant: 0 },
             protects_steps: false,
+            step_deadline: None,
+            claimed_at: Timestamp::default(),
             metadata: Metadata::new(),
             policy: dtq_core::build!(Policy { max_attempts: Some(1), ..Policy::DEFAULT }),
             enqueued_at: Timestamp::default(),
@@ -392,6 +398,16 @@ impl Context {
 
     pub(crate) fn lease(&self) -> &Lease {
         &self.inner.lease
+    }
+
+    /// See [`Delivery::deadline`]. The worker removes a deadline that has passed and does not apply.
+    pub(crate) fn step_deadline(&self) -> Option<Timestamp> {
+        self.inner.step_deadline
+    }
+
+    /// Returns the step's deadline if the task was claimed after it.
+    pub(crate) fn missed_step_deadline(&self) -> Option<Timestamp> {
+        self.inner.step_deadline.filter(|deadline| *deadline <= self.inner.claimed_at)
     }
 
     /// See [`Delivery::protects_steps`].

@@ -59,7 +59,9 @@ impl AttemptReport {
             }
             Transition::Snooze { delay } => due_in = Some(delay),
             Transition::Failed { failure: error } => failure = Some(error),
-            Transition::Cancelled { reason } => failure = Some(Failure::new(ErrorKind::Cancelled, reason)),
+            Transition::Cancelled { reason } | Transition::Dropped { reason } => {
+                failure = Some(Failure::new(ErrorKind::Cancelled, reason));
+            }
             Transition::Release | Transition::Suspend(_) => {}
         }
         Self {

@@ -109,7 +109,7 @@ fn record_size(settlement: &Settlement) -> u64 {
         Transition::Succeeded { result } => result.as_ref().map_or(0, Bytes::len),
         // These two leave a record without a result, which still counts with its payload.
         Transition::Failed { .. } if !delivery.policy.dead_letter => 0,
-        Transition::Cancelled { .. } => 0,
+        Transition::Cancelled { .. } | Transition::Dropped { .. } => 0,
         _ => return 0,
     };
     (delivery.payload.len() + result_size) as u64 + RECORD_OVERHEAD

@@ -23,7 +23,7 @@ use super::function::{EntryPoint, Program};
 use super::journal::{Entry, Journal, Number, Progress, Requeue};
 use super::runtime::Runtime;
 use super::saga::Ending;
-use super::{descendants, requeue};
+use super::{deadline, descendants, requeue};
 use crate::client::Client;
 use crate::context::Context;
 use crate::handler::{self, ExecutionCall, HandlerFuture};
@@ -146,14 +146,15 @@ impl Attempt<'_> {
             self.carry_out_requeue(journal).await?;
             journal = Journal::new(self.read_history().await?)?;
         }
-        if let Some(timeout) = self.passed_timeout(&journal) {
-            // A worker that comes late must not undo a workflow that has everything it needs to return.
-            if let Ok((execution, next)) = self.execute_from_start(journal.clone()).await
+        if let Some((deadline, reason)) = self.passed_deadline(&journal) {
+            // A worker that comes late must not undo a workflow that has everything it needs to return. But the function
+            // must not handle the error of a step that the deadline has stopped.
+            if !journal.has_cancelled_step_since(deadline)
+                && let Ok((execution, next)) = self.execute_from_start(journal.clone()).await
                 && execution.has_returned()
             {
                 return self.store_progress(execution, next).await;
             }
-            let reason = format!("its timeout of {} has passed", times::format_duration(timeout));
             self.write(&mut journal, &Entry::TimeOut(reason), None).await?;
             journal = Journal::new(self.read_history().await?)?;
         }
@@ -172,17 +173,27 @@ impl Attempt<'_> {
         let history = self.store.history(&self.program.id, &execution.journal.cursor).await?;
         let is_current = execution.journal.catch_up(history);
         let is_forced = execution.journal.cancellation.as_ref().is_some_and(|request| request.force);
-        if !is_current || is_forced || self.passed_timeout(&execution.journal).is_some() {
+        if !is_current || is_forced || self.passed_deadline(&execution.journal).is_some() {
             return Ok(None);
         }
         // If the cached execution cannot continue, a full replay decides what happens.
         Ok(self.execute(execution).await.ok())
     }
 
-    /// Returns the workflow's timeout, if that must cancel it now.
-    fn passed_timeout(&self, journal: &Journal) -> Option<Duration> {
-        let timeout = self.ctx.policy().timeout;
-        if journal.deadline(timeout)? <= journal.now { timeout } else { None }
+    /// Returns the deadline that must cancel the workflow now, and the reason for its record.
+    fn passed_deadline(&self, journal: &Journal) -> Option<(Timestamp, String)> {
+        if let Some(deadline) = self.ctx.missed_step_deadline().filter(|_| !journal.is_decided()) {
+            return Some((deadline, deadline::REASON.to_owned()));
+        }
+        let timeout = self.ctx.policy().timeout?;
+        let deadline = journal.deadline(Some(timeout)).filter(|deadline| *deadline <= journal.now)?;
+        Some((deadline, format!("its timeout of {} has passed", times::format_duration(timeout))))
+    }
+
+    /// Returns the deadline of the steps that the workflow enqueues now: its own or that of an ancestor.
+    fn step_deadline(&self, journal: &Journal) -> Option<Timestamp> {
+        let inherited = self.ctx.step_deadline().filter(|_| !self.ctx.protects_steps() && !journal.is_decided());
+        journal.deadline(self.ctx.policy().timeout).into_iter().chain(inherited).min()
     }
 
     async fn read_history(&self) -> Result<History, StoreError> {
@@ -351,7 +362,8 @@ impl Attempt<'_> {
     ) -> Result<(), Abort> {
         let mut seen = execution.journal.cursor.clone();
         loop {
-            let tasks = execution.take_batch(&mut progress, self.ctx.protects_steps());
+            let deadline = self.step_deadline(&execution.journal);
+            let tasks = execution.take_batch(&mut progress, self.ctx.protects_steps(), deadline);
             if !must_write && progress.is_empty() {
                 return Ok(());
             }

@@ -441,7 +441,8 @@ pub(super) struct Journal {
     /// A requeue that no worker has carried out yet.
     pub(super) requeue: Option<Requeue>,
     pub(super) requeued_at: Vec<Timestamp>,
-    /// When its timeout began: at the first write of its first round, or at the first one after its latest requeue.
+    /// When its timeout began: at the first activation of its first round, or at the first write after its latest
+    /// requeue.
     started_at: Option<Timestamp>,
     /// True if the function has ended the workflow by returning.
     pub(super) has_concluded: bool,
@@ -502,7 +503,6 @@ impl Journal {
                 self.apply_message(position, at, entry);
                 continue;
             };
-            self.started_at.get_or_insert(at);
             match self.unconfirmed.pop_front() {
                 // This journal has written the entry, and must not apply it twice.
                 Some(own) if own.get() == json.get() => {}
@@ -514,6 +514,7 @@ impl Journal {
                         return Ok(false);
                     }
                     self.apply(at, entry);
+                    self.started_at.get_or_insert(at);
                 }
             }
         }
@@ -648,6 +649,7 @@ impl Journal {
 
     /// Appends an activation, or adds its commands to the last one. See [`Activation::received`].
     fn add_activation(&mut self, mut activation: Activation) {
+        self.started_at.get_or_insert(Timestamp::from_millis(activation.at));
         self.saga.note_result(activation.received, self.next_number);
         for recorded in &activation.commands {
             self.add_command(recorded, Timestamp::from_millis(activation.at));
@@ -802,17 +804,25 @@ impl Journal {
     pub(super) fn prepare_write(&mut self, entry: &Entry) -> Result<(Box<RawValue>, u64), Stop> {
         let json = to_raw_value(entry).map_err(unencodable)?;
         self.unconfirmed.push_back(json.clone());
+        self.started_at.get_or_insert(self.now);
         self.writes += 1;
         Ok((json, self.writes - 1))
     }
 
     /// Returns when a timeout cancels the workflow, or `None` if a cancellation would change nothing any more.
     pub(super) fn deadline(&self, timeout: Option<Duration>) -> Option<Timestamp> {
-        let is_decided = self.cancellation.is_some()
-            || self.has_concluded
-            || self.saga.ending.is_some()
-            || self.saga.has_passed_pivot;
-        if is_decided { None } else { Some(self.started_at.unwrap_or(self.now).plus(timeout?)) }
+        if self.is_decided() { None } else { Some(self.started_at.unwrap_or(self.now).plus(timeout?)) }
+    }
+
+    /// Returns true if a cancellation would change nothing any more.
+    pub(super) fn is_decided(&self) -> bool {
+        self.cancellation.is_some() || self.has_concluded || self.saga.ending.is_some() || self.saga.has_passed_pivot
+    }
+
+    /// Returns true if a task of a step has been cancelled since a time.
+    pub(super) fn has_cancelled_step_since(&self, time: Timestamp) -> bool {
+        let mut steps = self.tasks.values().filter(|tasks| tasks.last_end_at >= time);
+        steps.any(|tasks| tasks.ends.values().any(|end| end.status == Status::Cancelled))
     }
 
     fn received_signals(&self) -> BTreeSet<Position> {

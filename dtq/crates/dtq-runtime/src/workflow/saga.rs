@@ -123,6 +123,11 @@ impl Cleanup {
         self.declared_by.command.role() == Some(Role::UndoneIfSucceeded)
     }
 
+    /// Returns true if its step is not cancelled once it has started. A child workflow is, because it undoes itself.
+    fn awaits_result(&self) -> bool {
+        self.needs_result() && !self.declared_by.calls_workflow
+    }
+
     /// Formats `the compensation refund`.
     pub(super) fn describe(&self) -> String {
         format!("the {} {}", self.kind(), self.task)
@@ -244,18 +249,25 @@ impl Journal {
         }
     }
 
-    /// Returns the unfinished steps whose results the compensations need, by the store's numbers. A child workflow is
-    /// not among them, because it undoes itself.
+    /// Returns the unfinished steps whose results the compensations need, by the store's numbers.
     pub(super) fn awaited_results(&self) -> BTreeMap<Number, &Cleanup> {
         let mut awaited = BTreeMap::new();
         for (number, cleanup) in &self.saga.cleanups {
             let Some(tasks) = self.tasks.get(number) else { continue };
             let is_undone = self.is_undone_unless_pivot_succeeds() || self.saga.undoes_loser(cleanup);
-            if is_undone && cleanup.needs_result() && !cleanup.declared_by.calls_workflow && tasks.is_running() {
+            if is_undone && cleanup.awaits_result() && tasks.is_running() {
                 awaited.insert(tasks.store_number, cleanup);
             }
         }
         awaited
+    }
+
+    /// Returns true if the compensation of the step with this number in the store needs the step's result.
+    pub(super) fn needs_result_of(&self, store_number: Number) -> bool {
+        self.saga.cleanups.iter().any(|(number, cleanup)| {
+            let is_step = self.tasks.get(number).is_some_and(|tasks| tasks.store_number == store_number);
+            is_step && cleanup.awaits_result()
+        })
     }
 
     /// Groups the store's numbers of steps by how they are cancelled.

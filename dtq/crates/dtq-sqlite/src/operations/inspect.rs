@@ -4,15 +4,17 @@ use bytes::Bytes;
 use dtq_core::build;
 use dtq_core::store::QueueStatus;
 use dtq_core::types::{
-    Attempt, ErrorKind, Failure, FailureHandler, QueueName, QueueStats, Record, RequeueInfo, Status, TaskId, Timestamp,
-    WorkerId,
+    Attempt, ErrorKind, Failure, FailureHandler, QueueName, QueueStats, Record, RequeueInfo, Status, StepDeadline,
+    TaskId, Timestamp, WorkerId,
 };
 use rusqlite::params;
 
 use super::{failing, reports, resumptions, steps, task_keys, workers, workflows};
 use crate::database::row::Row;
 use crate::errors::JobResult;
-use crate::task_format::{Body, Head, LocalId, SEQUENCE_MASK, count_at, head_and_body, queue_name, status_code};
+use crate::task_format::{
+    Body, Head, LocalId, SEQUENCE_MASK, TaskFlags, count_at, head_and_body, queue_name, status_code,
+};
 use crate::transaction::View;
 use crate::transaction::queue_row::Queue;
 
@@ -68,6 +70,11 @@ pub(super) fn get(view: &View<'_>, id: &TaskId) -> JobResult<Option<Record>> {
         is_ordered: head.flags.is_ordered() && !head.flags.merges_calls(),
         is_shared: head.flags.is_shared(),
         step_kind: head.flags.step_kind(),
+        step_deadline: body.deadline.map(|at| StepDeadline {
+            at,
+            has_other_callers: head.flags.is_shared() || !head.flags.is_only_for_steps(),
+            was_attempted: head.attempt > 1 || head.flags.contains(TaskFlags::ATTEMPTED),
+        }),
         on_failure: columns.on_failure,
         started_at: if has_attempt { Some(head.started_at) } else { None },
         worker: if has_attempt { workers::id_of(view.conn, head.worker)? } else { None },

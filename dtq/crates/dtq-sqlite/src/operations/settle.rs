@@ -32,7 +32,11 @@ fn settle(txn: &mut Txn<'_>, settlement: &Settlement) -> JobResult<SettleOutcome
         return absorb_duplicate(&mut queue_txn, lease);
     };
     if head.has_lease(lease, &token) {
-        return apply(&mut queue_txn, &head, settlement).map(SettleOutcome::Applied);
+        if settlement.is_workflow_failure() && !head.policy.workflow {
+            queue_txn.set_flags(head.seq, TaskFlags::KNOWN_AS_WORKFLOW)?;
+        }
+        let status = apply(&mut queue_txn, &head, &settlement.transition, settlement.delivery.ready_at)?;
+        return Ok(SettleOutcome::Applied(status));
     }
     if head.token == token.grant && head.settled == transition_code(&settlement.transition) {
         // A repeated call: the reply to the first one was lost.
@@ -50,14 +54,23 @@ fn absorb_duplicate(txn: &mut QueueTxn<'_>, lease: &Lease) -> JobResult<SettleOu
     Ok(SettleOutcome::Stale)
 }
 
-fn apply(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlement) -> JobResult<Status> {
-    let transition = &settlement.transition;
+/// Ends the attempt of a task that was ready since `ready_at`, and returns its new status.
+pub(super) fn apply(
+    txn: &mut QueueTxn<'_>,
+    head: &Head,
+    transition: &Transition,
+    ready_at: Timestamp,
+) -> JobResult<Status> {
     let settled = transition_code(transition);
-    if settlement.is_workflow_failure() && !head.policy.workflow {
-        txn.set_flags(head.seq, TaskFlags::KNOWN_AS_WORKFLOW)?;
-    }
-    let may_be_superseded =
-        !matches!(transition, Transition::Succeeded { .. } | Transition::Cancelled { .. } | Transition::Suspend(_));
+    let drops = matches!(transition, Transition::Dropped { .. }) && head.cancel_reason.is_none();
+    let head = if drops { &txn.drop_by_creator(head)? } else { head };
+    let may_be_superseded = !matches!(
+        transition,
+        Transition::Succeeded { .. }
+            | Transition::Cancelled { .. }
+            | Transition::Dropped { .. }
+            | Transition::Suspend(_)
+    );
     if may_be_superseded
         && let Some(successor) = txn.successor(head)?
         && (matches!(transition, Transition::Failed { .. }) || !txn.continue_before(head, &successor)?)
@@ -83,12 +96,19 @@ fn apply(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlement) -> JobRes
     } else if *transition != Transition::Release {
         txn.unmark_failing(head)?;
     }
-    return_to_backlog(txn, head, settlement)
+    if head.flags.is_step() && !head.flags.contains(TaskFlags::ATTEMPTED) {
+        txn.set_flags(head.seq, TaskFlags::ATTEMPTED)?;
+    }
+    return_to_backlog(txn, head, transition, ready_at)
 }
 
 /// Applies a transition after which the task runs again.
-fn return_to_backlog(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlement) -> JobResult<Status> {
-    let Settlement { delivery, transition } = settlement;
+fn return_to_backlog(
+    txn: &mut QueueTxn<'_>,
+    head: &Head,
+    transition: &Transition,
+    ready_at: Timestamp,
+) -> JobResult<Status> {
     let settled = transition_code(transition);
     match transition {
         Transition::Retry { delay, .. } => {
@@ -104,7 +124,7 @@ fn return_to_backlog(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlemen
             txn.set_flags(head.seq, TaskFlags::HAS_FAILURES)?;
             txn.start_cooldown(head, *delay)?;
             let may_park = true;
-            txn.make_ready_first(head, head.attempt, settled, delivery.ready_at, may_park)?;
+            txn.make_ready_first(head, head.attempt, settled, ready_at, may_park)?;
             txn.queue.event(EventKind::Released, head.attempt, head.id());
             Ok(Status::Queued)
         }
@@ -112,9 +132,9 @@ fn return_to_backlog(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlemen
         // `Release`: the other transitions end the task.
         _ => {
             if head.flags.is_suspect() {
-                suspects::add(txn, head, head.attempt, settled, delivery.ready_at)?;
+                suspects::add(txn, head, head.attempt, settled, ready_at)?;
             } else {
-                txn.make_ready(head, head.attempt, settled, delivery.ready_at)?;
+                txn.make_ready(head, head.attempt, settled, ready_at)?;
             }
             txn.queue.event(EventKind::Released, head.attempt, head.id());
             Ok(Status::Queued)
@@ -131,7 +151,7 @@ fn task_end<'a>(head: &Head, transition: &'a Transition, settled: i64) -> Option
     if let Some(reason) = &head.cancel_reason {
         let ends_as_cancelled = match transition {
             Transition::Succeeded { .. } => false,
-            Transition::Cancelled { .. } => true,
+            Transition::Cancelled { .. } | Transition::Dropped { .. } => true,
             // Another attempt would ignore the request. Only a workflow decides itself when it ends.
             _ => !head.flags.is_started_workflow(),
         };
@@ -144,7 +164,7 @@ fn task_end<'a>(head: &Head, transition: &'a Transition, settled: i64) -> Option
             Some(TaskEnd { status: Status::Succeeded, failure: None, result: result.as_deref(), settled })
         }
         Transition::Failed { failure } => Some(TaskEnd::failed(head, failure.clone(), settled)),
-        Transition::Cancelled { reason } => Some(cancelled(reason)),
+        Transition::Cancelled { reason } | Transition::Dropped { reason } => Some(cancelled(reason)),
         Transition::Retry { .. }
         | Transition::Snooze { .. }
         | Transition::Postpone { .. }

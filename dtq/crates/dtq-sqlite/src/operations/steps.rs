@@ -10,7 +10,9 @@ use bytes::Bytes;
 use dtq_core::store::{
     CancelMode, EnqueueOutcome, FailureStage, HistoryEntry, MAX_STEPS_PER_TASK, Refusal, RequeueMode, StepEnd,
 };
-use dtq_core::types::{ErrorKind, EventKind, Lease, NewTask, QueueName, Status, StepKind, TaskId, WorkflowStep};
+use dtq_core::types::{
+    ErrorKind, EventKind, Lease, NewTask, QueueName, Status, StepKind, TaskId, Timestamp, WorkflowStep,
+};
 use rusqlite::params;
 use serde_json::value::{RawValue, to_raw_value};
 
@@ -278,6 +280,13 @@ impl QueueTxn<'_> {
         Ok(true)
     }
 
+    /// Lets the step that created a running task drop it. See `Transition::Dropped`.
+    pub(super) fn drop_by_creator(&self, head: &Head) -> JobResult<Head> {
+        self.conn.execute("UPDATE steps SET dropped = 1 WHERE task = ?1 AND shared = 0", [head.seq])?;
+        self.set_flags(head.seq, TaskFlags::DROPPED)?;
+        Ok(Head { flags: head.flags | TaskFlags::DROPPED, ..head.clone() })
+    }
+
     fn cancel_dropped(&mut self, task: i64, reason: &str, force: bool) -> JobResult<()> {
         if let Some(head) = self.by_row(task)?
             && !head.status.is_terminal()
@@ -420,6 +429,8 @@ impl QueueTxn<'_> {
                       ON CONFLICT (task)
                       DO UPDATE SET workflow = excluded.workflow, number = excluded.number, check_at = NULL";
         self.conn.execute(insert, params![task, self.queue.id, step.workflow.to_string(), step.number])?;
+        let update = "UPDATE tasks SET deadline = ?2 WHERE seq = ?1 AND deadline IS NOT ?2";
+        self.conn.execute(update, params![task, step.deadline.map(Timestamp::as_millis)])?;
         self.link(&Link::new(step), task, TaskFlags::of_step(step))
     }
 

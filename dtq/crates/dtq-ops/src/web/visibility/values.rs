@@ -39,6 +39,7 @@ pub(in crate::web) fn record(mut task: Record, role: Role) -> Record {
             blocked_by: task.blocked_by,
             is_ordered: task.is_ordered,
             is_shared: task.is_shared,
+            step_deadline: None,
             step_kind: task.step_kind,
             on_failure: task.on_failure,
             started_at: task.started_at,

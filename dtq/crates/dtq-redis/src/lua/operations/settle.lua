@@ -40,6 +40,7 @@ local LEADS_TO = {
   release = { queued = 0, running = 0 },
   failed = { failed = 0, dead_lettered = 0 },
   cancelled = { cancelled = 0 },
+  dropped = { cancelled = 0 },
 }
 
 -- Returns the reply for an attempt that has already ended: nil if an earlier copy of this call ended it.
@@ -72,7 +73,7 @@ local function close(q, settlement, fields, record)
   -- In these cases the store may give the task another status than the worker asked for.
   local may_differ = (task.record.cancel or task.defect or may_be_superseded) and settlement.outcome ~= 'succeeded'
   local status = attempt.close(q, task, settlement.outcome, settlement.delay, settlement.kind, settlement.text)
-  if may_differ then return status end
+  if may_differ or settlement.outcome == 'dropped' then return status end
   -- The worker expects `failed`.
   if status == 'dead_lettered' and task.options.dead_letter == false then return status end
   return nil

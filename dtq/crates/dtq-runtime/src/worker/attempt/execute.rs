@@ -19,7 +19,9 @@ use bytes::Bytes;
 use dtq_core::internal::simulation::in_process;
 use dtq_core::internal::{boxed, lock};
 use dtq_core::store::{Settlement, StoreError, Transition};
-use dtq_core::types::{Backoff, Delivery, ErrorKind, Failure, Lease, Metadata, Record, Status, StepKind, TaskId};
+use dtq_core::types::{
+    Backoff, Delivery, ErrorKind, Failure, Lease, Metadata, Record, Status, StepKind, TaskId, Timestamp,
+};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -47,6 +49,7 @@ use crate::worker::state::capacity::{FunctionPermit, Permits, RunningPermit, Uns
 use crate::worker::state::isolation::IsolationGuard;
 use crate::worker::state::slots::Slot;
 use crate::workflow::attempt::cancel_all_steps;
+use crate::workflow::deadline::{self, Verdict};
 
 /// Runs the attempts of a worker.
 #[derive(Clone)]
@@ -87,6 +90,41 @@ impl Executor {
         }
         let started = def.map(|def| (def.name, delivery.claimed_at));
         let token = self.worker.leases.add(delivery.lease.clone(), started, isolation);
+        if let Some(deadline) = delivery.deadline.filter(|deadline| *deadline <= delivery.claimed_at) {
+            let check = self.clone().launch_if_spared(deadline, delivery, token, permits);
+            self.worker.tracker.spawn(in_process(boxed(check)));
+        } else {
+            self.launch(def, delivery, token, permits);
+        }
+    }
+
+    /// Starts a step that was claimed after its deadline, unless that deadline applies to it.
+    async fn launch_if_spared(
+        self,
+        deadline: Timestamp,
+        mut delivery: Delivery,
+        token: CancellationToken,
+        permits: Permits,
+    ) {
+        let worker = &*self.worker;
+        let def = worker.registry.get(&delivery.task).map(|task| &task.def);
+        let id = &delivery.lease.task_id;
+        let check = || deadline::check(worker.store(), id, deadline);
+        let read = worker.read_or_give_way("check the deadline of a step", id.queue(), check);
+        match worker.stopping.run_until_cancelled(read).await.flatten() {
+            None => return self.release(delivery),
+            Some(Ok(Verdict::Spared)) => delivery.deadline = None,
+            // A workflow that may have started undoes itself.
+            Some(Ok(Verdict::TooLate { was_attempted: true })) if def.is_none_or(|def| def.workflow) => {}
+            Some(Ok(Verdict::TooLate { .. })) => {
+                return self.finish(delivery, Transition::Dropped { reason: deadline::REASON.to_owned() }, None);
+            }
+            // Another attempt would fail this check too, and the step may be a pivot that must finish.
+            Some(Err(error)) => {
+                tracing::error!(%id, %error, "the deadline of a step could not be checked; starting it anyway");
+                delivery.deadline = None;
+            }
+        }
         self.launch(def, delivery, token, permits);
     }
 

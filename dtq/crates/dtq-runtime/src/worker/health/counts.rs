@@ -53,6 +53,7 @@ impl AttemptMetrics {
             | Transition::Postpone { .. }
             | Transition::Suspend(_)
             | Transition::Cancelled { .. }
+            | Transition::Dropped { .. }
             | Transition::RateLimited { .. } => |counts| counts.other += 1,
             Transition::Release => return,
         };

@@ -165,6 +165,7 @@ impl Execution {
         &mut self,
         progress: &mut Progress,
         inherits_protection: bool,
+        deadline: Option<Timestamp>,
     ) -> Vec<NewTask> {
         let workflow = &self.function.program.id;
         let first_after_requeue = self.journal.first_after_requeue;
@@ -192,6 +193,7 @@ impl Execution {
                     first_after_requeue,
                     declared_at: pending.declared_at,
                     inherits_protection,
+                    deadline: deadline.filter(|_| pending.kind != StepKind::Cleanup),
                     ..WorkflowStep::new(workflow.clone(), stored.store_number)
                 });
                 bytes += task.payload.len();
