@@ -286,3 +286,26 @@ fn what_earlier_versions_may_have_stored_must_be_accepted_by_name() {
         assert!(message.contains(remedy) && message.contains("=accept:testing_shout"), "{message}");
     }
 }
+
+#[test]
+fn losing_stored_values_must_be_accepted_by_name() {
+    #[derive(Serialize, Deserialize)]
+    struct Letter {
+        subject: String,
+    }
+    #[dtq::task]
+    async fn notify_one(#[arg(default)] recipient_id: String, letter: Letter);
+
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let arguments = json!({ "recipient_ids": "Vec<String>", "letter": "Letter" });
+    let recorded = json!({
+        "tasks": { "notify_one": { "queue": "default", "arguments": arguments, "result": "()" } },
+        "types": { "Letter": { "fields": { "subject": "String", "copies": "Option<u8>" } } },
+    });
+    std::fs::write(&file, recorded.to_string()).unwrap();
+    let message = said(|| Snapshot::new().only(|task| task.name == "notify_one").assert(&file));
+    for path in ["recipient_ids", "letter.copies"] {
+        assert!(message.contains(&format!("breaking: notify_one: `{path}` would lose its stored values")), "{message}");
+    }
+    assert!(message.contains("=accept:notify_one"), "{message}");
+}

@@ -1,6 +1,15 @@
 //! Changes to a task. Each has its verdict, and then both versions with a call whose value shows the difference.
 //! A task with a new name has the suffix `_2`.
 
+use dtq::{Client, Context};
+
+/// Returns true if the running task was stored with this argument.
+#[allow(dead_code, clippy::unwrap_used, reason = "only the later version calls it, in a test")]
+async fn has_stored(ctx: &Context, argument: &str) -> bool {
+    let record = Client::current().unwrap().get(ctx.task_id()).await.unwrap().unwrap();
+    serde_json::from_slice::<serde_json::Value>(&record.payload).unwrap().get(argument).is_some()
+}
+
 changes! {
     reorder_arguments: "compatible"
         { [] (_a: u8, _b: bool) {} call(1, true) }
@@ -14,12 +23,15 @@ changes! {
     add_required: "breaking"
         { [] (_id: u32) {} call(1) }
         { [] (_id: u32, _note: u8) {} call(1, 2) }
-    remove_required: "prevents a rollback"
+    remove_required: "breaking"
         { [] (_id: u32) {} call(1) }
-        { [] () {} call() }
-    remove_default: "compatible"
+        { [] (ctx: &Context) { assert!(!has_stored(ctx, "id").await); } call() }
+    remove_default: "breaking"
         { [] (#[arg(default)] _id: u32) {} call(1) }
-        { [] () {} call() }
+        { [] (ctx: &Context) { assert!(!has_stored(ctx, "id").await); } call() }
+    replace_list_with_default: "breaking"
+        { [] (#[arg(default)] _ids: Vec<u32>) {} call(vec![1]) }
+        { [] (#[arg(default)] id: u32) { assert_eq!(id, 1); } call(1) }
     rename_argument: "breaking"
         { [] (_id: u32) {} call(1) }
         { [] (_order: u32) {} call(1) }

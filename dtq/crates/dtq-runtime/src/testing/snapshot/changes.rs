@@ -12,7 +12,7 @@ use crate::task::keys::{self, ALL_ARGUMENTS};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Severity {
-    /// The new version cannot read what is stored, or builds other keys.
+    /// The new version cannot read what is stored, ignores a part of it, or builds other keys.
     Breaking,
     /// A type has changed whose shape or rules are unknown.
     Unknown,
@@ -235,9 +235,6 @@ fn for_upgrade(path: &str, difference: &Difference<'_>) -> Option<(Severity, Str
         Difference::MissingField(Field { if_missing: IfMissing::Default, .. }) => {
             return Some((Severity::Compatible, format!("`{path}` is new; the previous version does not use it")));
         }
-        Difference::ExtraField { is_denied: false } => {
-            return Some((Severity::Compatible, format!("`{path}` was removed; its stored values are ignored")));
-        }
         Difference::Incomparable { written, read } => {
             let remedy = "check that both versions read each value alike, and that any examples are constant";
             return Some((Severity::Unknown, format!("`{path}` has changed from `{written}` to `{read}`; {remedy}")));
@@ -255,6 +252,9 @@ fn for_upgrade(path: &str, difference: &Difference<'_>) -> Option<(Severity, Str
         Difference::OtherVariantContent => "is stored in another form; add a new variant instead".into(),
         Difference::MissingField(_) => {
             format!("is missing in stored values; make it an `Option`, or add `#[{attribute}(default)]`")
+        }
+        Difference::ExtraField { is_denied: false } => {
+            format!("would lose its stored values; keep it, with `#[{attribute}(default)]`, until no task needs them")
         }
         Difference::ExtraField { is_denied: true } => {
             "is in stored values, which would be rejected; remove `deny_unknown_fields`".into()
