@@ -199,8 +199,37 @@ async fn a_bad_key_or_type_fails_with_the_reason(w: &World) {
     worker.stop().await;
 }
 
+/// Returns the number of log lines that a crash right after `once` would leave, and whether it would leave the
+/// checkpoint.
+#[dtq::task]
+async fn reports_inside(ctx: &Context) -> Result<(usize, bool), TaskError> {
+    let client = Client::current()?;
+    let record = || async { client.get(ctx.task_id()).await.unwrap().unwrap() };
+    ctx.log("first");
+    // The worker pauses after this report.
+    while record().await.log.is_empty() {
+        tokio::task::yield_now().await;
+    }
+    let work = || async {
+        ctx.log("last");
+        ctx.checkpoint(&1)
+    };
+    ctx.once("reports", HOUR, work).await?;
+    let record = record().await;
+    Ok((record.log.len(), record.checkpoint.is_some()))
+}
+
+async fn the_reports_of_the_work_are_stored_with_its_result(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let handle = reports_inside::enqueue().on(&fixture.client).await.unwrap();
+    let worker = fixture.worker().await;
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), (2, true));
+    worker.stop().await;
+}
+
 on_all_stores! {
     a_retry_does_not_repeat_what_was_done,
+    the_reports_of_the_work_are_stored_with_its_result,
     what_failed_inside_is_done_again_by_the_next_attempt,
     an_error_inside_keeps_what_it_asks_for,
     tasks_that_share_a_key_wait_for_the_first_and_get_its_result,

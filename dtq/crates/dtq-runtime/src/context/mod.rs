@@ -287,8 +287,6 @@ impl Context {
     /// # Cancel safety
     /// This method is cancel safe. The worker sends the reports whether or not you wait for them.
     pub async fn flush(&self) -> Result<(), ClassifiedError> {
-        #[cfg(feature = "test-util")]
-        self.inner.reporting.note_flush();
         match self.inner.reporting.written().await {
             SendResult::Stored => Ok(()),
             SendResult::Lost => {
@@ -328,7 +326,8 @@ impl Context {
     /// Use it for a side effect that a retry must not repeat. All attempts and all tasks of a queue share the same
     /// keys.
     ///
-    /// The result is stored for `ttl`. An error is not stored, so the next attempt runs `work` again.
+    /// The result is stored for `ttl`, after the attempt's reports are [flushed](Self::flush). An error is not stored,
+    /// so the next attempt runs `work` again.
     ///
     /// While one attempt runs `work`, others with the same key wait. If that attempt loses its lease, one of
     /// them runs `work`. The wait ends with the attempt's timeout at the latest. There is no deadlock
@@ -373,7 +372,7 @@ impl Context {
         E: IntoTaskError + 'a,
         F: Future<Output = Result<T, E>> + Send + 'a,
     {
-        Box::pin(self.inner.once.once(&self.inner.lease, key.into(), ttl, work))
+        Box::pin(self.inner.once.once(&self.inner.lease, &self.inner.reporting, key.into(), ttl, work))
     }
 
     /// Prepares this context for a second call of the function, as the attempt with this number.

@@ -16,6 +16,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio_util::task::TaskTracker;
 
+use super::progress::Reporting;
 use crate::secret::decoding::decode_in_handler;
 
 /// The future of [`Context::once`](crate::Context::once).
@@ -80,6 +81,7 @@ impl OnceResults {
     pub(crate) async fn once<T, E, F>(
         &self,
         lease: &Lease,
+        reporting: &Reporting,
         key: String,
         ttl: Duration,
         work: impl FnOnce() -> F,
@@ -110,6 +112,12 @@ impl OnceResults {
         }
 
         let work = work().map_err(IntoTaskError::into_task_error);
+        let work = async {
+            let value = work.await?;
+            // Once the result is stored, no attempt repeats the work's reports. The result is stored even if they fail.
+            reporting.written().await;
+            Ok::<_, TaskError>(value)
+        };
         #[cfg(feature = "test-util")]
         let work = crate::hooks::awaits::inside_once(work);
         let (done, returned) = match work.await {

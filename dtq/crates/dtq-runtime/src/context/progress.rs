@@ -94,7 +94,7 @@ struct State {
     written: u64,
     /// The checkpoint that is not sent yet.
     checkpoint: Option<Bytes>,
-    /// The latest checkpoint at the last call of `Context::flush`.
+    /// The latest checkpoint at the last call of [`Reporting::written`].
     #[cfg(feature = "test-util")]
     flushed: Option<Bytes>,
     /// The last checkpoint, sent or not.
@@ -103,6 +103,13 @@ struct State {
     pending: bool,
     /// The number of reports so far.
     revision: u64,
+}
+
+#[cfg(feature = "test-util")]
+impl State {
+    fn note_flush(&mut self) {
+        self.flushed = self.latest.clone();
+    }
 }
 
 impl ReportBuffer {
@@ -206,14 +213,6 @@ impl Reporting {
         decode_in_handler(|| codec::decode(encoded), describe).map(Some)
     }
 
-    #[cfg(feature = "test-util")]
-    pub(crate) fn note_flush(&self) {
-        if let Some(reports) = self.reports.get() {
-            let mut state = lock(&reports.state);
-            state.flushed = state.latest.clone();
-        }
-    }
-
     /// See `Context::lose_checkpoints_if`.
     #[cfg(feature = "test-util")]
     pub(crate) fn lose_checkpoints_if(&self, is_chosen: impl FnOnce() -> bool) -> bool {
@@ -255,6 +254,8 @@ impl Reporting {
         let (Some(reports), Some(pending_reports)) = (self.reports.get(), &self.pending_reports) else {
             return SendResult::Stored;
         };
+        #[cfg(feature = "test-util")]
+        lock(&reports.state).note_flush();
         let revision = lock(&reports.state).revision;
         let mut sent = reports.sent.subscribe();
         if sent.borrow().revision < revision {
