@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use dtq::SignalError;
 use dtq::prelude::*;
-use dtq::types::UniqueMode;
-use dtq_tests::{DEFAULT, Probe, TIMEOUT, World, on_all_stores};
+use dtq::types::{Status, UniqueMode};
+use dtq::{SignalError, Worker};
+use dtq_tests::{DEFAULT, Probe, TIMEOUT, WorkerFixture, World, on_all_stores};
 use sqlx::AnyPool;
 
 use crate::fixture::Fixture;
@@ -109,6 +109,69 @@ async fn a_task_sends_the_signal_of_a_transaction(w: &World) {
     worker.stop().await;
 }
 
+const DECIDED: Signal<()> = Signal::new("decided");
+/// The first decision stands.
+const DECIDE: &str = "UPDATE reviews SET outcome = coalesce(outcome, $1) WHERE id = $2 RETURNING outcome";
+
+/// Returns the outcome, and whether the signal came before the timer.
+#[dtq::task(idempotency_key = "{id}")]
+async fn review(flow: &Flow, id: i64) -> Result<(String, bool), TaskError> {
+    let was_woken = dtq::select! {
+        () = flow.signal(DECIDED) => true,
+        () = flow.sleep(HOUR) => false,
+    };
+    Ok((flow.run(close_review::enqueue(id)).await?, was_woken))
+}
+
+#[dtq::task]
+async fn close_review(#[state] db: &AnyPool, id: i64) -> Result<String, TaskError> {
+    let outcome: Vec<String> = sqlx::query_scalar(DECIDE).bind("lapsed").bind(id).fetch_all(db).await?;
+    Ok(outcome.concat())
+}
+
+#[dtq::task(retention = "1d")]
+async fn wake_review(id: i64) -> Result<(), TaskError> {
+    match review::by_key(id.to_string()).signal(DECIDED, ()).await {
+        Err(SignalError::Finished { .. }) => Ok(()),
+        result => Ok(result?),
+    }
+}
+
+async fn the_database_decides_between_an_approval_and_a_timer(w: &World) {
+    let f = Fixture::new(w).await;
+    f.db.execute("CREATE TABLE reviews (id bigint, outcome text); INSERT INTO reviews (id) VALUES (0), (1), (2)").await;
+    let approve = async |id: i64| {
+        let mut tx = f.db.begin().await;
+        let outcome: Vec<String> =
+            sqlx::query_scalar(DECIDE).bind("approved").bind(id).fetch_all(&mut *tx).await.unwrap();
+        wake_review::enqueue(id).on(&f.client).via_outbox(&mut tx).await.unwrap();
+        tx.commit().await.unwrap();
+        outcome.concat()
+    };
+    let reviews = review::enqueue_many([0, 1, 2]).on(&f.client).await.unwrap();
+    let worker = f.worker().await;
+    assert_eq!(approve(0).await, "approved");
+    assert_eq!(reviews[0].result(TIMEOUT).await.unwrap(), ("approved".into(), true));
+    worker.idle().await;
+    worker.stop().await;
+
+    // This approval is in time, but the workers are down. The first one to return has no relay.
+    assert_eq!(approve(1).await, "approved");
+    w.advance(2 * HOUR);
+    let mut app = App::new();
+    app.state(f.probe.clone()).state(f.db.pool.clone());
+    let worker = Worker::new(f.client.clone(), app, WorkerFixture::config()).unwrap().start().await.unwrap();
+    assert_eq!(reviews[1].result(TIMEOUT).await.unwrap(), ("approved".into(), false));
+    assert_eq!(reviews[2].result(TIMEOUT).await.unwrap(), ("lapsed".into(), false));
+    assert_eq!(approve(2).await, "lapsed");
+
+    f.relay().await;
+    worker.idle().await;
+    worker.stop().await;
+    let senders = f.records::<wake_review>().await;
+    assert_eq!(Vec::from_iter(senders.iter().map(|sender| sender.status)), [Status::Succeeded; 3]);
+}
+
 /// Applies the bookings of an account in order.
 #[dtq::task(unique = "{account}")]
 async fn book_pending(#[state] probe: &Probe, #[state] db: &AnyPool, account: i64) -> Result<(), TaskError> {
@@ -139,5 +202,6 @@ on_all_stores! {
     a_refused_call_inserts_nothing,
     a_refused_row_fails_with_its_remedy,
     a_task_sends_the_signal_of_a_transaction,
+    the_database_decides_between_an_approval_and_a_timer,
     a_unique_task_reads_the_latest_changes_in_order,
 }
