@@ -155,6 +155,41 @@ async fn a_key_that_changes_with_the_attempt() {
 }
 
 #[tokio::test]
+async fn a_key_that_changes_with_the_attempt_after_a_retry() {
+    #[dtq::task]
+    async fn settle(ctx: &Context, #[state] fake: &Services) -> Result<(), TaskError> {
+        if ctx.attempt() == 1 {
+            return Err("the bank is down".into());
+        }
+        fake.add_with_key("transfer", &ctx.attempt().to_string()).await;
+        Ok(())
+    }
+    let test = Interruptions::new().run(async |t| {
+        let fake = Services::default();
+        t.state(fake.clone());
+        settle::enqueue().await.unwrap();
+        t.run_to_end().await.assert_all_succeeded().assert_ran::<settle>(2);
+        assert_eq!(fake.count("transfer"), 1);
+    });
+    let message = failure_of(test).await;
+    assert!(message.contains("DTQ_INTERRUPT=settle/after"), "{message}");
+}
+
+#[tokio::test]
+async fn a_cleanup_that_only_later_attempts_do() {
+    #[dtq::task]
+    async fn import_pages(ctx: &Context, #[state] fake: &Services, is_fixed: bool) {
+        if is_fixed || ctx.attempt() > 1 {
+            fake.0.lock().clear();
+        }
+        fake.add("page 1").await;
+        fake.add("page 2").await;
+    }
+    let message = is_found(import_pages::enqueue, &["page 1", "page 2"], "import_pages/after").await;
+    assert!(message.contains("with the same attempt number") && message.contains("/1/shutdown "), "{message}");
+}
+
+#[tokio::test]
 async fn a_duplicate_that_counts_as_an_error() {
     #[dtq::task]
     async fn create_user(#[state] fake: &Services, is_fixed: bool) -> Result<(), TaskError> {
@@ -468,9 +503,10 @@ async fn a_random_key_in_a_checkpoint_that_is_not_flushed() {
             ctx.flush().await?;
         }
         fake.add_with_key("wire", &key.to_string()).await;
-        Ok(())
+        // This is too late for a crash in the line above.
+        Ok(ctx.flush().await?)
     }
-    is_found(wire::enqueue, &["wire"], "wire/checkpoint").await;
+    assert!(is_found(wire::enqueue, &["wire"], "wire/after").await.contains("/1/checkpoint "));
 }
 
 #[tokio::test]
@@ -494,7 +530,7 @@ async fn a_mistake_after_a_long_loop_is_found_in_a_few_runs() {
 #[test]
 fn a_test_with_many_points_shows_its_progress() {
     let output = dtq_tests::run(std::process::Command::new(std::env::current_exe().unwrap()).arg("after_a_long_loop"));
-    assert!(output.err.contains("0 of 2005 interruptions tried"), "{output:?}");
+    assert!(output.err.contains("0 of 4010 interruptions tried"), "{output:?}");
 }
 
 #[test]

@@ -172,6 +172,9 @@ impl Context {
 
     /// Returns the number of this attempt; the first is 1. It increases with each retry, and when the task of
     /// a lost worker is reclaimed.
+    ///
+    /// Attempt 1 may not be the first run: a shutdown, a snooze and a rate limit keep the number, and a requeue resets
+    /// it.
     pub fn attempt(&self) -> u32 {
         #[cfg(feature = "test-util")]
         if let Some(&attempt) = self.inner.repeated_as.get() {
@@ -384,11 +387,9 @@ impl Context {
         }
     }
 
-    /// Forgets the checkpoints since the last flush, as a crash can, if there are any and `is_chosen` returns true.
-    /// Returns whether it did.
     #[cfg(feature = "test-util")]
-    pub(crate) fn lose_checkpoints_if(&self, is_chosen: impl FnOnce() -> bool) -> bool {
-        self.inner.reporting.lose_checkpoints_if(is_chosen)
+    pub(crate) fn reporting(&self) -> &Reporting {
+        &self.inner.reporting
     }
 
     pub(crate) fn completion(&self) -> Option<&Completion> {

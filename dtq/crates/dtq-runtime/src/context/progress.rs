@@ -213,16 +213,18 @@ impl Reporting {
         decode_in_handler(|| codec::decode(encoded), describe).map(Some)
     }
 
-    /// See `Context::lose_checkpoints_if`.
     #[cfg(feature = "test-util")]
-    pub(crate) fn lose_checkpoints_if(&self, is_chosen: impl FnOnce() -> bool) -> bool {
-        let Some(reports) = self.reports.get() else { return false };
-        let mut state = lock(&reports.state);
-        let loses = state.latest != state.flushed && is_chosen();
-        if loses {
+    pub(crate) fn has_unflushed_checkpoint(&self) -> bool {
+        let state = self.reports.get().map(|reports| lock(&reports.state));
+        state.is_some_and(|state| state.latest != state.flushed)
+    }
+
+    /// Forgets the checkpoints since the last flush, as a crash can.
+    #[cfg(feature = "test-util")]
+    pub(crate) fn lose_unflushed_checkpoints(&self) {
+        if let Some(mut state) = self.reports.get().map(|reports| lock(&reports.state)) {
             state.latest = state.flushed.clone();
         }
-        loses
     }
 
     fn update(&self, lease: &Lease, change: impl FnOnce(&mut State)) {

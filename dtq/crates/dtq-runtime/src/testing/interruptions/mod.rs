@@ -33,7 +33,8 @@ const PROGRESS_INTERVAL: usize = 100;
 /// The first run is undisturbed, and finds the points. Each further run gets a new [`TestApp`], and interrupts one
 /// attempt: around a lock of a [`Fake`], around or during an `.await`, or between the end of the function and its
 /// acknowledgement. The task then runs again at once, even with `max_attempts = 1`, and the report shows only that
-/// second call. This applies to every task that the test runs, including the steps of workflows, but not to
+/// second call. Each point is tried with the next attempt number, with the same one, and without the checkpoints that
+/// are not flushed. This applies to every task that the test runs, including the steps of workflows, but not to
 /// [mocks](TestApp::mock).
 ///
 /// `#[dtq::test(interrupt)]` is the short form. Use this type if the runs share something, such as a database.
@@ -190,7 +191,7 @@ fn first_cases(mut points: Vec<Point>, caller: Caller) -> Vec<Case> {
         !points.is_empty(),
         "{caller}: there is nothing to interrupt: run a task that is not mocked, as with `t.run_to_end()`"
     );
-    points.sort_by_key(|point| (point.is_suspension(), point.occurrence));
+    points.sort_by_key(|point| (point.is_suspension(), point.occurrence, point.repeat));
     points.into_iter().map(|point| Case { cause: None, point }).collect()
 }
 

@@ -9,10 +9,19 @@ use crate::hooks::awaits::{Moment, Place, Site};
 pub(super) enum Fault {
     Drop(Place),
     LoseAcknowledgement,
-    /// Also loses the checkpoints that the task has not flushed.
-    LoseCheckpoints,
     FailStep,
     CancelWorkflow,
+}
+
+/// What the function sees when it runs again after an interruption.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(super) enum Repeat {
+    /// The next attempt number and the latest checkpoint, as after a crash, a timeout or an error.
+    NextAttempt,
+    /// The same number, as after a shutdown, a snooze or a rate limit. In attempt 1, a requeue looks the same.
+    SameAttempt,
+    /// The next number, but only the checkpoint of the last flush, as after a crash.
+    FlushedCheckpoint,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -21,6 +30,8 @@ pub(super) struct Point {
     pub(super) fault: Fault,
     /// How often the tasks with this name have reached this point, including this time.
     pub(super) occurrence: u32,
+    /// `None` if the fault ends a workflow.
+    pub(super) repeat: Option<Repeat>,
 }
 
 impl Point {
@@ -32,11 +43,15 @@ impl Point {
                 format!("{}{position}{}", word(moment), if is_inside_once { "/once" } else { "" })
             }
             Fault::LoseAcknowledgement => "end".into(),
-            Fault::LoseCheckpoints => "checkpoint".into(),
             Fault::FailStep => "fail".into(),
             Fault::CancelWorkflow => "cancel".into(),
         };
-        format!("{}/{fault}/{}", self.task, self.occurrence)
+        let repeat = match self.repeat {
+            Some(Repeat::NextAttempt) | None => "",
+            Some(Repeat::SameAttempt) => "/shutdown",
+            Some(Repeat::FlushedCheckpoint) => "/checkpoint",
+        };
+        format!("{}/{fault}/{}{repeat}", self.task, self.occurrence)
     }
 
     /// With real I/O, the number of suspensions depends on timing.
@@ -50,6 +65,13 @@ impl Point {
 
     pub(super) fn remedy(&self) -> &'static str {
         match self.fault {
+            _ if self.repeat == Some(Repeat::SameAttempt) => {
+                "A shutdown or a requeue can repeat attempt 1, so `ctx.attempt()` does not show whether the task has \
+                 run before. Expect the effects of an earlier run in every attempt."
+            }
+            _ if self.repeat == Some(Repeat::FlushedCheckpoint) => {
+                "A checkpoint is stored in the background. Await `ctx.flush()` before an effect that depends on it."
+            }
             Fault::Drop(Place { is_inside_once: true, .. }) => {
                 "`ctx.once` repeats its work if the worker stops before the result is stored. Pass an idempotency key \
                  to the service, or accept that risk with the `trust_once` option."
@@ -58,9 +80,6 @@ impl Point {
                 "A worker can stop here, so each effect must be safe to repeat: pass a key that the other system \
                  deduplicates, or write the effect and its record in one transaction. Enqueue a child with an \
                  idempotency key, and treat `InProgress` as success."
-            }
-            Fault::LoseCheckpoints => {
-                "A checkpoint is stored in the background. Await `ctx.flush()` before an effect that depends on it."
             }
             Fault::FailStep | Fault::CancelWorkflow => {
                 "The workflow ends early here. Give each step a compensation that also works if there is nothing to \
@@ -76,20 +95,22 @@ impl fmt::Display for Point {
         match self.fault {
             Fault::Drop(Place { moment, site, location: Some(location), .. }) => {
                 let site = if site == Site::Fake { "it uses the `Fake`" } else { "the `.await`" };
-                write!(f, "`{task}` is interrupted {} {site} at {location}, and runs again", word(moment))
+                write!(f, "`{task}` is interrupted {} {site} at {location}", word(moment))
             }
-            Fault::Drop(_) => write!(f, "`{task}` is interrupted while it waits, and runs again"),
-            Fault::LoseAcknowledgement => {
-                write!(f, "`{task}` finishes, but runs again because its acknowledgement is lost")
-            }
-            Fault::LoseCheckpoints => write!(f, "`{task}` finishes, but runs again from its last flushed checkpoint"),
+            Fault::Drop(_) => write!(f, "`{task}` is interrupted while it waits"),
+            Fault::LoseAcknowledgement => write!(f, "`{task}` is interrupted after it has returned"),
             Fault::FailStep => write!(f, "the step `{task}` fails permanently"),
             Fault::CancelWorkflow => write!(f, "the workflow is cancelled during its step `{task}`"),
         }?;
         if self.occurrence > 1 {
             write!(f, " (occurrence {})", self.occurrence)?;
         }
-        Ok(())
+        f.write_str(match self.repeat {
+            Some(Repeat::NextAttempt) => ", and runs again",
+            Some(Repeat::SameAttempt) => ", and runs again with the same attempt number",
+            Some(Repeat::FlushedCheckpoint) => ", and runs again from its last flushed checkpoint",
+            None => "",
+        })
     }
 }
 

@@ -12,7 +12,7 @@ use tracing::instrument::WithSubscriber;
 use super::Interruptions;
 use super::coverage::Coverage;
 use super::fake::Locations;
-use super::point::{Case, Fault, Point};
+use super::point::{Case, Fault, Point, Repeat};
 use crate::client::Client;
 use crate::context::Context;
 use crate::hooks::awaits::{self, Place};
@@ -40,8 +40,8 @@ struct State {
     reached: Vec<Point>,
     occurrences: HashMap<(&'static str, Fault), u32>,
     has_reached_target: bool,
-    /// The tasks with a failed attempt, in this run or the first one.
-    failing_tasks: HashSet<&'static str>,
+    /// The task names and numbers of the attempts that have failed, in this run or the first one.
+    failed_attempts: HashSet<(&'static str, u32)>,
     log_before: Vec<String>,
     log_after: Vec<String>,
 }
@@ -68,7 +68,7 @@ impl Run {
 
     /// Returns a further run for a point of this first one.
     pub(super) fn with_target(&self, case: Case) -> Arc<Self> {
-        let state = State { failing_tasks: lock(&self.state).failing_tasks.clone(), ..State::default() };
+        let state = State { failed_attempts: lock(&self.state).failed_attempts.clone(), ..State::default() };
         Arc::new(Self {
             options: self.options.clone(),
             target: Some(case),
@@ -110,7 +110,7 @@ impl Run {
             None => self.repeat(&client, &ctx, again).await?,
         };
         if outcome.failures().next().is_some() {
-            lock(&self.state).failing_tasks.insert(ctx.task());
+            lock(&self.state).failed_attempts.insert((ctx.task(), ctx.lease().attempt));
         }
         if let Some(workflow) = workflow
             && self.options.cancels_workflows
@@ -129,9 +129,7 @@ impl Run {
         let is_chosen = self.clone().observe(ctx.clone());
         let is_effect_read = lock(&self.coverage).entry(ctx.task()).or_default().is_effect_read.clone();
         let outcome = awaits::run_until(next.run(), function == Function::Plain, is_effect_read, is_chosen).await?;
-        let is_lost = self.reach(ctx, Fault::LoseAcknowledgement)
-            || ctx.lose_checkpoints_if(|| self.reach(ctx, Fault::LoseCheckpoints));
-        if is_lost { None } else { Some(outcome) }
+        if self.reach(ctx, Fault::LoseAcknowledgement) { None } else { Some(outcome) }
     }
 
     /// Returns a function that records each place of an attempt, and returns true at the target.
@@ -153,22 +151,34 @@ impl Run {
             // The worker fills in the committed result.
             return Ok(AttemptOutcome::Succeeded(None));
         }
-        // The attempt number normally rises, as after a crash. It stays the same, as after a shutdown, if no attempt is
-        // left, or if the task has failed before, because the test may then depend on which attempt fails.
-        let keeps_number = ctx.is_last_attempt() || lock(&self.state).failing_tasks.contains(ctx.task());
+        let repeat = self.target.and_then(|case| case.point.repeat);
+        if repeat == Some(Repeat::FlushedCheckpoint) {
+            ctx.reporting().lose_unflushed_checkpoints();
+        }
+        // The test may depend on which attempt fails, and the retry of that attempt has the next number anyway.
+        let is_failing = lock(&self.state).failed_attempts.contains(&(ctx.task(), ctx.attempt()));
+        let keeps_number = repeat == Some(Repeat::SameAttempt) || ctx.is_last_attempt() || is_failing;
         ctx.repeat_as(if keeps_number { ctx.attempt() } else { ctx.attempt() + 1 });
         Ok(awaits::run_undisturbed(again.run()).await)
     }
 
-    /// Records a point, and returns true if this run injects its fault.
+    /// Records a point for each way to repeat the task from here, and returns true if this run injects the fault.
     fn reach(&self, ctx: &Context, fault: Fault) -> bool {
+        let repeats = match fault {
+            Fault::FailStep | Fault::CancelWorkflow => vec![None],
+            _ if ctx.reporting().has_unflushed_checkpoint() => {
+                vec![Some(Repeat::NextAttempt), Some(Repeat::SameAttempt), Some(Repeat::FlushedCheckpoint)]
+            }
+            _ => vec![Some(Repeat::NextAttempt), Some(Repeat::SameAttempt)],
+        };
         let mut state = lock(&self.state);
         let occurrence = *state.occurrences.entry((ctx.task(), fault)).and_modify(|count| *count += 1).or_insert(1);
-        let point = Point { task: ctx.task(), fault, occurrence };
-        state.reached.push(point);
+        let points =
+            Vec::from_iter(repeats.into_iter().map(|repeat| Point { task: ctx.task(), fault, occurrence, repeat }));
+        state.reached.extend(&points);
         let Some(target) = self.target else { return false };
-        state.has_reached_target |= target.point == point;
-        target.point == point || target.cause == Some(point)
+        state.has_reached_target |= points.contains(&target.point);
+        points.contains(&target.point) || target.cause.is_some_and(|cause| points.contains(&cause))
     }
 
     fn collector(self: Arc<Self>, ctx: Context) -> Collector {
