@@ -85,8 +85,7 @@ async fn the_trial_is_granted_once_wherever_its_task_is_interrupted() {
         let credits: i64 = sqlx::query_scalar("SELECT credits FROM customers").fetch_one(&pool).await.unwrap();
         assert_eq!(credits, 50);
     };
-    // The task has only real I/O, so it needs no fakes.
-    Interruptions::new().trust::<grant_trial>().postgres(server.url()).run(test).await;
+    Interruptions::new().postgres(server.url()).run(test).await;
 }
 
 #[test]

@@ -128,7 +128,6 @@ async fn apply(ctx: &Context, #[state] fake: &Services, effect: String) {
 
 #[tokio::test]
 async fn a_child_that_is_enqueued_twice() {
-    const LINE: u32 = line!();
     #[dtq::task]
     async fn fan_out(is_fixed: bool) -> Result<(), TaskError> {
         let child = apply::enqueue("child".into());
@@ -140,8 +139,7 @@ async fn a_child_that_is_enqueued_twice() {
     let test =
         |is_fixed| has_effects(Interruptions::new().trust::<fan_out>(), move || fan_out::enqueue(is_fixed), &["child"]);
     test(true).await;
-    let point = format!("`fan_out` is interrupted after the `.await` at {}:{}:", file!(), LINE + 4);
-    assert!(failure_of(test(false)).await.contains(&point));
+    assert!(failure_of(test(false)).await.contains("`fan_out` is interrupted after it enqueues"));
 }
 
 #[tokio::test]
@@ -416,7 +414,32 @@ async fn a_helper_without_fakes_is_interrupted_where_it_waits_and_otherwise_not_
     }
     assert!(failure_with_a_mutex(|| thin::enqueue(true)).await.contains("DTQ_INTERRUPT=thin/during"));
     let message = failure_with_a_mutex(|| thin::enqueue(false)).await;
-    assert_eq!(message.matches("`thin` was not interrupted inside the `.await`").count(), 1, "{message}");
+    assert_eq!(message.matches("`thin` has no point inside the `.await`").count(), 1, "{message}");
+}
+
+#[tokio::test]
+async fn an_await_of_the_task_is_named_by_its_line() {
+    const LINE: u32 = line!();
+    #[dtq::task]
+    async fn direct(#[state] effects: &PlainMutex) {
+        async { effects.lock().unwrap().push("charge") }.await;
+    }
+    let point = format!("`direct` is interrupted after the `.await` at {}:{}:", file!(), LINE + 3);
+    assert!(failure_with_a_mutex(direct::enqueue).await.contains(&point));
+}
+
+#[tokio::test]
+async fn a_helper_is_not_judged_by_a_wait_that_a_quick_reply_would_hide() {
+    async fn ask_a_server() {
+        tokio::task::yield_now().await;
+    }
+    #[dtq::task]
+    async fn waiting(#[state] fake: &Services) {
+        fake.add_with_key("audit", "1").await;
+        ask_a_server().await;
+    }
+    let message = failure_of(has_effects(Interruptions::new(), waiting::enqueue, &["audit"])).await;
+    assert!(message.contains("`waiting` has no point inside the `.await`"), "{message}");
 }
 
 #[tokio::test]

@@ -518,6 +518,8 @@ impl Client {
         counters.count(&replies);
         if let Some((recorder, tasks)) = recorded {
             tasks.into_iter().zip(&replies).for_each(|(task, reply)| recorder(task, reply));
+            #[cfg(feature = "test-util")]
+            crate::hooks::awaits::reach_end_of(crate::hooks::awaits::Site::Call("it enqueues"));
         }
         Ok(replies::into_results(self, replies, &names))
     }

@@ -120,7 +120,10 @@ pub(crate) fn run<'a, M, T: Send + 'a, E: From<DatabaseError> + Send + 'a>(
                 store.create_tables().await;
             }
             let (sql, parameter) = text()?;
-            read(transaction.query(sql, parameter).await)
+            let rows = transaction.query(sql, parameter).await;
+            #[cfg(feature = "test-util")]
+            crate::hooks::awaits::reach_end_of(crate::hooks::awaits::Site::Call("a call in its transaction"));
+            read(rows)
         }),
         Ok(Statement::Unneeded(result)) => Box::pin(std::future::ready(Ok(result))),
         Err(error) => Box::pin(std::future::ready(Err(error))),

@@ -1,7 +1,8 @@
-//! Stops an attempt at a chosen `.await`, or where it uses a `Fake`.
+//! Stops an attempt at a chosen `.await`, where it uses a `Fake`, or after a statement or a call to dtq.
 //!
 //! The task macro marks each `.await` in the function itself. Those in the functions that it calls show only as
-//! suspensions. At an `.await`, the attempt's future is dropped. A `Fake` is synchronous, so it unwinds the stack.
+//! suspensions, and not at all if the reply is quick. At an `.await`, the attempt's future is dropped. The other places
+//! are synchronous, so they unwind the stack.
 
 use std::any::type_name;
 use std::future::poll_fn;
@@ -33,6 +34,10 @@ pub(crate) enum Site {
         future: &'static str,
     },
     Suspension,
+    /// A SQL statement that sqlx has reported, with its first words.
+    Statement(&'static str),
+    /// A call to dtq, with the words that follow "after" in its description.
+    Call(&'static str),
     Fake,
     /// The attempt has been stopped already, so this place is only reported.
     FakeInDestructor,
@@ -43,7 +48,7 @@ pub(crate) enum Site {
 pub(crate) struct Place {
     pub(crate) moment: Moment,
     pub(crate) site: Site,
-    /// `None` for a suspension outside of the marked code, such as in middleware.
+    /// `None` for a statement, a call, or a suspension outside of the marked code, such as in middleware.
     pub(crate) location: Option<&'static Location<'static>>,
     /// True while the work of `Context::once` runs.
     pub(crate) is_inside_once: bool,
@@ -87,6 +92,14 @@ impl Attempt {
         let stops = self.is_stopped.load(Relaxed) || (self.is_chosen)(place);
         self.is_stopped.store(stops, Relaxed);
         stops
+    }
+
+    fn unwind_if_stopped_at(&self, moment: Moment, site: Site, location: Option<&'static Location<'static>>) {
+        let is_in_destructor = thread::panicking() || self.is_dropped.load(Relaxed);
+        if !is_in_destructor && self.stops_at(moment, site, location) {
+            // Unlike `panic!`, this prints nothing.
+            resume_unwind(Box::new("the test has interrupted this attempt"));
+        }
     }
 }
 
@@ -136,14 +149,17 @@ async fn poll_until_stopped<F: Future>(attempt: &Attempt, mut future: Pin<&mut F
 /// Reports the use of a `Fake`, and unwinds if the attempt stops there.
 pub(crate) fn reach_fake(moment: Moment, location: &'static Location<'static>) {
     let Ok(attempt) = ATTEMPT.try_get() else { return };
-    let is_in_destructor = thread::panicking() || attempt.is_dropped.load(Relaxed);
-    if !is_in_destructor && attempt.stops_at(moment, Site::Fake, Some(location)) {
-        // Unlike `panic!`, this prints nothing.
-        resume_unwind(Box::new("the test has interrupted this attempt"));
-    }
+    attempt.unwind_if_stopped_at(moment, Site::Fake, Some(location));
     // Only a new lock counts. The unwinding also releases those that the task holds.
     if attempt.is_stopped.load(Relaxed) && moment == Moment::Before {
         (attempt.is_chosen)(attempt.place(moment, Site::FakeInDestructor, Some(location)));
+    }
+}
+
+/// Reports the end of a statement or a call, and unwinds if the attempt stops there.
+pub(crate) fn reach_end_of(site: Site) {
+    if let Ok(attempt) = ATTEMPT.try_get() {
+        attempt.unwind_if_stopped_at(Moment::After, site, None);
     }
 }
 
@@ -161,13 +177,11 @@ pub(crate) fn propagate<R>(function: impl FnOnce() -> R) -> impl FnOnce() -> R {
     }
 }
 
-/// Runs the work of `Context::once`. A worker can crash before it stores the result, so the attempt is suspended there.
+/// Runs the work of `Context::once`. A worker can crash before it stores the result, so the attempt can stop there.
 pub(crate) async fn inside_once<F: Future>(work: F) -> F::Output {
-    let inside = ATTEMPT.try_with(|attempt| attempt.once.clone());
+    let _inside = ATTEMPT.try_with(|attempt| attempt.once.clone());
     let result = work.await;
-    if inside.is_ok() {
-        tokio::task::yield_now().await;
-    }
+    reach_end_of(Site::Call("the work of `ctx.once`"));
     result
 }
 

@@ -1,9 +1,16 @@
 //! Collects what an attempt logs through `tracing` and `Context::log`.
+//!
+//! sqlx logs the end of each statement on a database server in the task that awaits it, however quick the reply is.
+//! That event is a place at which the attempt can stop.
 
 use std::fmt::Debug;
 
 use tracing::field::Field;
 use tracing::{Dispatch, Event, Level, Metadata, Subscriber, dispatcher, span};
+
+use super::awaits::{Site, reach_end_of};
+
+const STATEMENT_TARGET: &str = "sqlx::query";
 
 /// A subscriber that passes each line from the `INFO` level on to a function.
 pub(crate) struct Collector(pub(crate) Box<dyn Fn(&str) + Send + Sync>);
@@ -25,10 +32,18 @@ pub(crate) fn propagate<R>(function: impl FnOnce() -> R) -> impl FnOnce() -> R {
 
 impl Subscriber for Collector {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.is_event() && *metadata.level() <= Level::INFO
+        metadata.target() == STATEMENT_TARGET || (metadata.is_event() && *metadata.level() <= Level::INFO)
     }
 
     fn event(&self, event: &Event<'_>) {
+        if event.metadata().target() == STATEMENT_TARGET {
+            return event.record(&mut |field: &Field, value: &dyn Debug| {
+                if field.name() == "summary" {
+                    // The text is leaked, so that a place is `Copy`. Only tests get here.
+                    reach_end_of(Site::Statement(format!("{value:?}").leak().trim_matches('"')));
+                }
+            });
+        }
         let mut parts = Vec::new();
         event.record(&mut |field: &Field, value: &dyn Debug| match field.name() {
             "message" => parts.push(format!("{value:?}")),

@@ -12,15 +12,21 @@ use crate::hooks::awaits::{Moment, Place, Site};
 pub(super) struct Coverage {
     /// True once the test has read a `Fake` that the task has changed.
     pub(super) is_effect_read: Arc<AtomicBool>,
-    /// For each `.await`, whether the task ever reached another place inside it.
+    uses_database: bool,
+    /// For each `.await`, whether the task ever reached another place inside it. A suspension does not count, because
+    /// it depends on timing.
     awaits: BTreeMap<&'static Location<'static>, bool>,
     spawned: BTreeSet<&'static Location<'static>>,
     destructors: BTreeSet<&'static Location<'static>>,
 }
 
 impl Coverage {
-    /// Records a place that an attempt has reached after `previous`.
+    /// Records a place that an attempt has reached after `previous`. Neither is a suspension.
     pub(super) fn record(&mut self, previous: Option<Place>, place: Place) {
+        self.uses_database |= match place.site {
+            Site::Await { future } => is_of_driver(future),
+            site => matches!(site, Site::Statement(_)),
+        };
         let Some(location) = place.location else { return };
         match (place.site, place.moment) {
             (Site::FakeInDestructor, _) => {
@@ -29,7 +35,7 @@ impl Coverage {
             (Site::Await { future }, Moment::After) if waits_for_spawned_work(future) => {
                 self.spawned.insert(location);
             }
-            (Site::Await { future }, Moment::After) if !is_one_operation(future) => {
+            (Site::Await { future }, Moment::After) if !is_one_operation(future) && !is_of_driver(future) => {
                 let has_place_inside = previous != Some(Place { moment: Moment::Before, ..place });
                 *self.awaits.entry(location).or_default() |= has_place_inside;
             }
@@ -40,13 +46,13 @@ impl Coverage {
     /// Returns a sentence without its subject for each part that was not checked.
     pub(super) fn gaps(&self) -> Vec<String> {
         let mut gaps = Vec::new();
-        if !self.is_effect_read.load(Relaxed) {
-            gaps.push("changes no `Fake` that the test reads afterwards".to_owned());
+        if !self.is_effect_read.load(Relaxed) && !self.uses_database {
+            gaps.push(
+                "changes no `Fake` that the test reads afterwards, and runs no statement that it sees".to_owned(),
+            );
         }
         for (at, _) in self.awaits.iter().filter(|(_, has_place_inside)| !**has_place_inside) {
-            gaps.push(format!(
-                "was not interrupted inside the `.await` at {at}, which neither waits nor uses a `Fake`"
-            ));
+            gaps.push(format!("has no point inside the `.await` at {at}, such as a `Fake` or a statement"));
         }
         for at in &self.spawned {
             gaps.push(format!("waits for spawned work at {at}, which cannot be interrupted"));
@@ -62,7 +68,13 @@ fn waits_for_spawned_work(future: &str) -> bool {
     future.contains("::JoinHandle<") || future.contains("::JoinSet<")
 }
 
-/// Returns true for the futures that are often ready at once, and run none of the application's code.
+/// Returns true for the futures that run none of the application's code.
 fn is_one_operation(future: &str) -> bool {
-    ["tokio::sync::", "tokio::time::sleep::", "dtq_runtime::"].iter().any(|path| future.starts_with(path))
+    let paths = ["tokio::sync::", "tokio::task::yield_now::", "tokio::time::sleep::", "dtq_runtime::"];
+    paths.iter().any(|path| future.starts_with(path))
+}
+
+/// Returns true for the futures of a database driver, each of which has at most one effect.
+fn is_of_driver(future: &str) -> bool {
+    ["sqlx_core::", "tokio_postgres::", "deadpool"].iter().any(|path| future.starts_with(path))
 }

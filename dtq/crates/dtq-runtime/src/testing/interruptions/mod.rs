@@ -14,6 +14,8 @@ pub use fake::Fake;
 use futures_util::FutureExt;
 use point::{Case, Point};
 pub(super) use run::Run;
+use tracing::Dispatch;
+use tracing::subscriber::NoSubscriber;
 
 use super::drain::Caller;
 use super::harness::TestReturn;
@@ -31,11 +33,11 @@ const PROGRESS_INTERVAL: usize = 100;
 /// Repeats a test once for each point at which its tasks can be interrupted. Needs the `test-util` feature.
 ///
 /// The first run is undisturbed, and finds the points. Each further run gets a new [`TestApp`], and interrupts one
-/// attempt: around a lock of a [`Fake`], around or during an `.await`, or between the end of the function and its
-/// acknowledgement. The task then runs again at once, even with `max_attempts = 1`, and the report shows only that
-/// second call. Each point is tried with the next attempt number, with the same one, and without the checkpoints that
-/// are not flushed. This applies to every task that the test runs, including the steps of workflows, but not to
-/// [mocks](TestApp::mock).
+/// attempt: around a lock of a [`Fake`], around or during an `.await`, after an enqueue or a SQL statement, or between
+/// the end of the function and its acknowledgement. The task then runs again at once, even with `max_attempts = 1`, and
+/// the report shows only that second call. Each point is tried with the next attempt number, with the same one, and
+/// without the checkpoints that are not flushed. This applies to every task that the test runs, including the steps of
+/// workflows, but not to [mocks](TestApp::mock).
 ///
 /// `#[dtq::test(interrupt)]` is the short form. Use this type if the runs share something, such as a database.
 ///
@@ -64,9 +66,9 @@ const PROGRESS_INTERVAL: usize = 100;
 /// ```
 ///
 /// # What it cannot see
-/// It sees an effect only if that uses a [`Fake`] or waits for real I/O, and cannot interrupt what the task has
-/// spawned. It tries one interruption at a time, and never runs two attempts of a task at once. Unlike in a crash,
-/// destructors run and the process keeps its memory.
+/// In a helper function, it reliably sees only a [`Fake`], an enqueue, and the statements that sqlx logs on Postgres.
+/// It cannot interrupt what the task has spawned. It tries one interruption at a time, and never runs two attempts of a
+/// task at once. Unlike in a crash, destructors run and the process keeps its memory.
 #[derive(Debug, Clone, Default)]
 #[must_use = "call `run` with the test"]
 pub struct Interruptions {
@@ -102,8 +104,8 @@ impl Interruptions {
         Self { trusts_once: true, ..self }
     }
 
-    /// Lets the test pass although it cannot look into every part of this task, as when the task has only real I/O and
-    /// no [`Fake`]. The task is still interrupted at all its points.
+    /// Lets the test pass although it cannot look into every part of this task, as when the task only enqueues
+    /// others. The task is still interrupted at all its points.
     pub fn trust<T: Task>(mut self) -> Self {
         self.trusted_tasks.push(T::DEF.name);
         self
@@ -127,6 +129,8 @@ impl Interruptions {
     pub fn run<R: TestReturn>(self, mut test: impl AsyncFnMut(&TestApp) -> R) -> impl Future<Output = ()> {
         let caller = Location::caller();
         async move {
+            // While `tracing` knows only one subscriber, another thread's first statement would disable that event.
+            let _second_subscriber = Dispatch::new(NoSubscriber::new());
             let first = Run::first(self.clone());
             self.run_once(&first, &mut test).await.unwrap_or_else(|panic| resume_unwind(panic));
             let mut cases = first_cases(first.reached(), caller);
@@ -208,10 +212,8 @@ fn check_name(wanted: &str, cases: &[Case], caller: Caller) {
 fn check(case: Case, run: &Run, outcome: thread::Result<()>, caller: Caller) {
     let point = case.point;
     if !run.has_reached_target() {
-        // Timing can change the number of suspensions, and the number of rounds in a loop.
-        let may_vary = point.is_suspension() || point.occurrence > 1;
         assert!(
-            may_vary && outcome.is_ok(),
+            point.may_vary() && outcome.is_ok(),
             "{caller}: the test has changed since its first run, and did not reach the point `{}`; create its fakes \
              and reset its tables inside the test, and keep its tasks free of randomness",
             point.name()
@@ -238,8 +240,9 @@ fn check_coverage(gaps: &[String], caller: Caller) {
     assert!(
         gaps.is_empty(),
         "{caller}: no interruption has failed, but the test cannot judge these tasks:\n  {}\nKeep the state of every \
-         fake service in a `dtq::testing::Fake`, and assert on it. If no effect is hidden, as in a task that has \
-         only real I/O or only enqueues others, write `interrupt(trust(TASK))`, or call `Interruptions::trust`.",
+         fake service in a `dtq::testing::Fake`, and assert on it. The test sees each statement of sqlx on \
+         Postgres; await other I/O in the task's own function. If no effect is hidden, as in a task that only enqueues \
+         others, write `interrupt(trust(TASK))`, or call `Interruptions::trust`.",
         gaps.join("\n  ")
     );
 }

@@ -38,8 +38,14 @@ impl Point {
     /// Returns the name that selects this point, such as `charge/after/14:9/1`.
     pub(super) fn name(&self) -> String {
         let fault = match self.fault {
-            Fault::Drop(Place { moment, location, is_inside_once, .. }) => {
-                let position = location.map(|at| format!("/{}:{}", at.line(), at.column())).unwrap_or_default();
+            Fault::Drop(Place { moment, site, location, is_inside_once }) => {
+                let position = match site {
+                    Site::Statement(text) | Site::Call(text) => {
+                        let words = text.split(|char: char| !char.is_alphanumeric()).filter(|word| !word.is_empty());
+                        format!("/{}", Vec::from_iter(words).join("-"))
+                    }
+                    _ => location.map(|at| format!("/{}:{}", at.line(), at.column())).unwrap_or_default(),
+                };
                 format!("{}{position}{}", word(moment), if is_inside_once { "/once" } else { "" })
             }
             Fault::LoseAcknowledgement => "end".into(),
@@ -57,6 +63,13 @@ impl Point {
     /// With real I/O, the number of suspensions depends on timing.
     pub(super) fn is_suspension(&self) -> bool {
         matches!(self.fault, Fault::Drop(Place { moment: Moment::During, .. }))
+    }
+
+    /// Returns true if a later run may not get here. Timing changes the number of suspensions and the rounds of a loop,
+    /// and only a new connection runs the statements that set it up.
+    pub(super) fn may_vary(&self) -> bool {
+        let is_statement = matches!(self.fault, Fault::Drop(Place { site: Site::Statement(_), .. }));
+        self.is_suspension() || self.occurrence > 1 || is_statement
     }
 
     pub(super) fn ends_workflow(&self) -> bool {
@@ -97,6 +110,10 @@ impl fmt::Display for Point {
                 let site = if site == Site::Fake { "it uses the `Fake`" } else { "the `.await`" };
                 write!(f, "`{task}` is interrupted {} {site} at {location}", word(moment))
             }
+            Fault::Drop(Place { site: Site::Statement(sql), .. }) => {
+                write!(f, "`{task}` is interrupted after the statement `{sql}`")
+            }
+            Fault::Drop(Place { site: Site::Call(call), .. }) => write!(f, "`{task}` is interrupted after {call}"),
             Fault::Drop(_) => write!(f, "`{task}` is interrupted while it waits"),
             Fault::LoseAcknowledgement => write!(f, "`{task}` is interrupted after it has returned"),
             Fault::FailStep => write!(f, "the step `{task}` fails permanently"),

@@ -15,7 +15,7 @@ use super::fake::Locations;
 use super::point::{Case, Fault, Point, Repeat};
 use crate::client::Client;
 use crate::context::Context;
-use crate::hooks::awaits::{self, Place};
+use crate::hooks::awaits::{self, Place, Site};
 use crate::hooks::log::Collector;
 use crate::registry::Registry;
 use crate::registry::middleware::Next;
@@ -136,7 +136,9 @@ impl Run {
     fn observe(self: Arc<Self>, ctx: Context) -> impl Fn(Place) -> bool {
         let previous = Mutex::new(None);
         move |place| {
-            lock(&self.coverage).entry(ctx.task()).or_default().record(lock(&previous).replace(place), place);
+            if place.site != Site::Suspension {
+                lock(&self.coverage).entry(ctx.task()).or_default().record(lock(&previous).replace(place), place);
+            }
             let is_trusted = place.is_inside_once && self.options.trusts_once;
             !is_trusted && self.reach(&ctx, Fault::Drop(place))
         }
