@@ -230,8 +230,8 @@ pub use dtq_macros::queue;
 /// The tables `[tasks.NAME]` and `[queue-limits.NAME]` in `dtq.toml` take precedence over this function, and the
 /// options of a call over both. An error or an invalid option makes [`Client::connect`] or [`Worker::new`] fail.
 ///
-/// A stored task keeps the options with which it was enqueued. The backoff, limits and schedules are those of the
-/// workers.
+/// The timeout, backoff, limits and schedules are those of the workers, so they also apply to tasks that are already
+/// stored. The other options are stored with each task.
 ///
 pub use dtq_macros::config;
 

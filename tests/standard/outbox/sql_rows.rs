@@ -35,10 +35,7 @@ async fn the_row_of_a_trigger_gets_the_options_and_keys_of_its_task(w: &World) {
     assert_eq!((w.stats_of("high").await.queued, f.db.errors().await), (1, vec![]));
     let task = f.record::<charge>().await;
     assert_eq!((task.priority.level(), task.policy.max_attempts.unwrap()), (8, 9));
-    assert_eq!(
-        (task.policy.timeout, task.idempotency_key.as_deref()),
-        (Some(Duration::from_secs(7)), Some("order-17"))
-    );
+    assert_eq!((task.policy.timeout, task.idempotency_key.as_deref()), (None, Some("order-17")));
 }
 
 async fn a_row_that_will_not_run_as_written_is_logged(w: &World) {

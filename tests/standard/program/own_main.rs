@@ -62,7 +62,7 @@ async fn mounted_commands_know_the_tasks_of_their_program() {
         "--timeout",
         "none",
     ]));
-    assert_eq!(w.record(&id.trim().parse().unwrap()).await.policy.timeout, None);
+    assert_eq!(w.record(&id.trim().parse().unwrap()).await.policy.timeout, Some(std::time::Duration::ZERO));
     stdout_of(&mut jobs(&["tasks", "--check"]));
     assert_eq!(w.stats().await.queued, 1);
 

@@ -51,7 +51,7 @@ async fn the_budget_ends_with_the_timeout_or_the_time_to_live(w: &World) {
         call.on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap()
     };
     let lifted = has_a_timeout::enqueue().no_timeout().on(&fixture.client).await.unwrap();
-    assert_eq!(w.record(lifted.id()).await.policy.timeout, None);
+    assert_eq!(w.record(lifted.id()).await.policy.timeout, Some(Duration::ZERO));
     assert_eq!(left(None, None).await, None);
     assert_about(left(Some(MINUTE), None).await.unwrap(), MINUTE);
     assert_about(left(None, Some(MINUTE)).await.unwrap(), MINUTE);

@@ -1,5 +1,6 @@
 //! Task definitions and their options.
 
+mod corrections;
 mod cron_syntax;
 mod declarations;
 mod on_failure;

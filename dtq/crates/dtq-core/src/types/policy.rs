@@ -33,7 +33,8 @@ buildable!(
         /// This does not apply to a workflow.
         #[serde(default = "default_max_crashes")]
         pub max_crashes: u32,
-        /// The time limit of one attempt, or of a whole workflow, if there is one.
+        /// The time limit of one attempt, or of a whole workflow. A task stores only that of its call, which is zero if
+        /// the call has lifted the limit. Without one, the worker applies the task's own.
         #[serde(rename = "timeout_ms", with = "as_optional_millis", default)]
         #[cfg_attr(feature = "web", schema(value_type = Option<u64>))]
         pub timeout: Option<Duration>,
@@ -82,6 +83,12 @@ impl Policy {
     #[doc(hidden)]
     pub fn for_workflow(self) -> Self {
         Self { max_attempts: None, workflow: true, ..self }
+    }
+
+    /// Returns the timeout that applies to a stored task, if its definition has `own`.
+    #[doc(hidden)]
+    pub fn timeout_or(&self, own: Option<Duration>) -> Option<Duration> {
+        self.timeout.or(own).filter(|timeout| !timeout.is_zero())
     }
 
     /// Returns the time limit of one attempt.

@@ -59,6 +59,8 @@ pub struct RecordJson {
     discarded_at: Option<Timestamp>,
     /// The task that runs instead, if a later call with its unique key has superseded this one.
     superseded_by: Option<TaskId>,
+    /// The timeout that its call has set, or 0 if the call has lifted the limit. With `null`, the worker applies the
+    /// task's own.
     timeout_ms: Option<u64>,
     ttl_ms: Option<u64>,
     retention_ms: u64,

@@ -99,8 +99,8 @@ DECLARE
     _arguments @schema@.argument[] := checked_arguments(_definition, _given);
 BEGIN
     -- A definition has the priority and the policy under the same names. Both also have a `schedule`, but in a call
-    -- that is the schedule that created it.
-    _call := jsonb_populate_record(_options, _definition - '{name,schedule}'::text[]);
+    -- that is the schedule that created it. The worker applies the timeout.
+    _call := jsonb_populate_record(_options, _definition - '{name,schedule,timeout_ms}'::text[]);
     _call.priority := coalesce(_options.priority, _call.priority);
     -- A definition has the name of the failure handler in `task`, and a call has it in `name`.
     _call.on_failure := (_call.on_failure - 'task') || jsonb_build_object('name', _call.on_failure -> 'task');

@@ -201,7 +201,7 @@ macro_rules! option_methods {
             self
         }
 
-        /// Lifts the time limit that the task has in its attribute or its policy.
+        /// Lifts the time limit that the task has in its attribute, its policy or the configuration.
         pub fn no_timeout(mut self) -> Self {
             self.options.overrides.timeout = Some(dtq_core::types::Limit::Unlimited);
             self

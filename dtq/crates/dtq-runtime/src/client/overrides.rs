@@ -64,6 +64,9 @@ impl Overrides {
                  keep its stored name with `name = \"old_name\"` instead",
             ));
         }
+        if self.timeout == Some(Limit::AtMost(Duration::ZERO)) {
+            return Err(invalid("timeout", "it must be longer than zero"));
+        }
         if self.unique_mode.is_some() && self.keys.unique.is_none() && !task.has_unique_key {
             return Err(invalid("unique", "the call has a mode but no unique key: set a key"));
         }
@@ -111,7 +114,8 @@ impl Overrides {
         let policy = build!(Policy {
             max_attempts: self.max_attempts.map_or(own.max_attempts, attempt_limit),
             max_crashes: self.max_crashes.unwrap_or(own.max_crashes),
-            timeout: self.timeout.map_or(own.timeout, Limit::bound),
+            // The worker applies the task's own timeout, so that a corrected one also reaches stored tasks.
+            timeout: self.timeout.map(|timeout| timeout.bound().unwrap_or(Duration::ZERO)),
             retention: self.retention.unwrap_or(own.retention),
             ttl: self.ttl.or(own.ttl),
             dead_letter: self.dead_letter.unwrap_or(own.dead_letter),

@@ -208,9 +208,6 @@ fn check_policy(task: &str, policy: &Policy) -> Result<(), EnqueueError> {
     if policy.max_crashes == 0 {
         return invalid("max_crashes", "it must be at least 1");
     }
-    if policy.timeout.is_some_and(|timeout| timeout.is_zero()) {
-        return invalid("timeout", "it must be longer than zero");
-    }
     Ok(())
 }
 

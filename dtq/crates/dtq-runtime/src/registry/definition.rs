@@ -29,7 +29,7 @@ pub struct Definition {
     pub(crate) aliases: Vec<String>,
     pub(crate) queue: String,
     pub(crate) priority: u8,
-    /// The options that are stored with each call.
+    /// The options of a call that overrides none.
     #[serde(flatten)]
     #[cfg_attr(feature = "web", schema(inline))]
     pub policy: Policy,

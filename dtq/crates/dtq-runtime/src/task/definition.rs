@@ -302,13 +302,13 @@ impl TaskDef {
         let handler = self.on_failure?;
         Some(Arc::new(build!(FailureHandler {
             priority: Priority::new(handler.priority).unwrap_or_default(),
-            policy: handler.stored_policy(),
+            policy: build!(Policy { timeout: None, ..handler.stored_policy() }),
             // Its only argument is the `FailedTask`, which the store writes under this name.
             ..FailureHandler::new(handler.name, *handler.arguments.first()?)
         })))
     }
 
-    /// Returns the options that are stored with a task, for a call that overrides none.
+    /// Returns the policy of a call that overrides no option. Its timeout is not stored with the call.
     #[doc(hidden)]
     pub fn stored_policy(&self) -> Policy {
         if self.workflow { self.policy.for_workflow() } else { self.policy }

@@ -185,7 +185,7 @@ impl Attempt<'_> {
         if let Some(deadline) = self.ctx.missed_step_deadline().filter(|_| !journal.is_decided()) {
             return Some((deadline, deadline::REASON.to_owned()));
         }
-        let timeout = self.ctx.policy().timeout?;
+        let timeout = journal.timeout(self.ctx.policy().timeout)?;
         let deadline = journal.deadline(Some(timeout)).filter(|deadline| *deadline <= journal.now)?;
         Some((deadline, format!("its timeout of {} has passed", times::format_duration(timeout))))
     }
@@ -496,9 +496,10 @@ impl Attempt<'_> {
     async fn write_progress(
         &self,
         execution: &mut Execution,
-        progress: Progress,
+        mut progress: Progress,
         tasks: Vec<NewTask>,
     ) -> Result<(), Abort> {
+        execution.journal.record_timeout(self.ctx.policy().timeout, &mut progress);
         let request = self.request(&mut execution.journal, &Entry::Progress(progress))?;
         let closes_after = execution.is_closed().then_some(execution.journal.signal_count);
         self.advance(AdvanceRequest { tasks, closes_after, milestone: execution.milestone.take(), ..request }).await

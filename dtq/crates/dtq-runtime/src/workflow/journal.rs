@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use dtq_core::internal::codec;
 use dtq_core::store::{FailureStage, History, HistoryCursor, HistoryEntry, StepEnd};
-use dtq_core::types::{Delay, NewTask, Status, TaskId, Timestamp, cut, stored_secrets};
+use dtq_core::types::{Delay, NewTask, Status, TaskId, Timestamp, cut, millis, stored_secrets};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
@@ -46,6 +46,9 @@ pub(super) enum Entry {
         /// pivot.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         started_at: Option<i64>,
+        /// See [`Journal::timeout_ms`].
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        timeout_ms: Option<u64>,
         /// The signals that are carried over, and that the function could not read.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         unreadable: Vec<Position>,
@@ -100,12 +103,25 @@ pub(super) struct Progress {
     /// The cleanups whose calls are invalid: the number of the declaring command, and the reason.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) defects: Vec<(Number, String)>,
+    /// See [`Journal::timeout_ms`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) timeout_ms: Option<u64>,
 }
 
 impl Progress {
     pub(super) fn is_empty(&self) -> bool {
-        let Self { activations, enqueued, unreadable, dropped_signals, concludes, ending, losers, cleanups, defects } =
-            self;
+        let Self {
+            activations,
+            enqueued,
+            unreadable,
+            dropped_signals,
+            concludes,
+            ending,
+            losers,
+            cleanups,
+            defects,
+            timeout_ms,
+        } = self;
         activations.is_empty()
             && enqueued.is_empty()
             && unreadable.is_empty()
@@ -115,6 +131,7 @@ impl Progress {
             && losers.is_empty()
             && cleanups.is_empty()
             && defects.is_empty()
+            && timeout_ms.is_none()
     }
 }
 
@@ -444,6 +461,8 @@ pub(super) struct Journal {
     /// When its timeout began: at the first activation of its first round, or at the first write after its latest
     /// requeue.
     started_at: Option<Timestamp>,
+    /// The timeout that it had then, or 0 if it had none. A later version of the program does not move its deadline.
+    timeout_ms: Option<u64>,
     /// True if the function has ended the workflow by returning.
     pub(super) has_concluded: bool,
     pub(super) saga: Saga,
@@ -555,6 +574,7 @@ impl Journal {
                 });
                 self.requeued_at.push(at);
                 self.started_at = None;
+                self.timeout_ms = None;
             }
             HistoryEntry::OnFailure { name, task } => self.failure_tasks.push(FailureTask { at, name, id: task }),
             HistoryEntry::DropSignals => self.drop_request = Some(position),
@@ -587,7 +607,8 @@ impl Journal {
     /// Applies an entry that a worker has written.
     pub(super) fn apply(&mut self, at: Timestamp, entry: Entry) {
         match entry {
-            Entry::Begin { next_number, first_after_requeue, round, started_at, unreadable } => {
+            Entry::Begin { next_number, first_after_requeue, round, started_at, timeout_ms, unreadable } => {
+                self.timeout_ms = timeout_ms;
                 self.started_at = Some(started_at.map_or(at, Timestamp::from_millis));
                 self.next_number = next_number;
                 self.first_after_requeue = first_after_requeue;
@@ -615,7 +636,9 @@ impl Journal {
             losers,
             cleanups,
             defects,
+            timeout_ms,
         } = progress;
+        self.timeout_ms = self.timeout_ms.or(timeout_ms);
         if concludes {
             self.has_concluded = true;
         } else if !activations.is_empty() {
@@ -809,9 +832,22 @@ impl Journal {
         Ok((json, self.writes - 1))
     }
 
+    /// Adds the workflow's timeout to its first progress.
+    pub(super) fn record_timeout(&mut self, timeout: Option<Duration>, progress: &mut Progress) {
+        if self.timeout_ms.is_none() {
+            self.timeout_ms = Some(timeout.map_or(0, millis));
+            progress.timeout_ms = self.timeout_ms;
+        }
+    }
+
+    /// Returns the recorded timeout, or else `current`.
+    pub(super) fn timeout(&self, current: Option<Duration>) -> Option<Duration> {
+        self.timeout_ms.map(Duration::from_millis).or(current).filter(|timeout| !timeout.is_zero())
+    }
+
     /// Returns when a timeout cancels the workflow, or `None` if a cancellation would change nothing any more.
     pub(super) fn deadline(&self, timeout: Option<Duration>) -> Option<Timestamp> {
-        if self.is_decided() { None } else { Some(self.started_at.unwrap_or(self.now).plus(timeout?)) }
+        if self.is_decided() { None } else { Some(self.started_at.unwrap_or(self.now).plus(self.timeout(timeout)?)) }
     }
 
     /// Returns true if a cancellation would change nothing any more.
@@ -877,8 +913,16 @@ impl Journal {
             carried_over.push((at, HistoryEntry::Cancel { reason, force }));
         }
         let started_at = if self.saga.has_passed_pivot { None } else { self.started_at.map(Timestamp::as_millis) };
+        let timeout_ms = started_at.and(self.timeout_ms);
         (
-            Entry::Begin { next_number: self.next_number, first_after_requeue, round, started_at, unreadable },
+            Entry::Begin {
+                next_number: self.next_number,
+                first_after_requeue,
+                round,
+                started_at,
+                timeout_ms,
+                unreadable,
+            },
             carried_over,
         )
     }

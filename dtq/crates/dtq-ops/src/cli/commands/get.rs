@@ -231,7 +231,12 @@ fn show(
     rows.extend(record.worker.as_ref().map(|worker| ("worker", worker.as_str().into())));
     rows.extend(record.finished_at.map(|finished| ("finished", at(finished))));
     rows.extend(record.discarded_at.map(|discarded| ("discarded", at(discarded))));
-    rows.extend(record.policy.timeout.map(|timeout| ("timeout", span(timeout).into())));
+    rows.extend(
+        record
+            .policy
+            .timeout
+            .map(|timeout| ("timeout", if timeout.is_zero() { "none".to_owned() } else { span(timeout) }.into())),
+    );
     rows.extend(expires_at(record).map(|expiry| ("expires", at(expiry))));
     rows.extend(record.progress.as_ref().map(|latest| ("progress", progress(latest, now))));
     rows.extend(record.checkpoint.as_ref().map(|state| ("checkpoint", text(state))));

@@ -88,6 +88,7 @@ impl Executor {
             // workflow would run out of attempts.
             delivery.policy = delivery.policy.for_workflow();
         }
+        delivery.policy.timeout = delivery.policy.timeout_or(def.and_then(|def| def.policy.timeout));
         let started = def.map(|def| (def.name, delivery.claimed_at));
         let token = self.worker.leases.add(delivery.lease.clone(), started, isolation);
         if let Some(deadline) = delivery.deadline.filter(|deadline| *deadline <= delivery.claimed_at) {

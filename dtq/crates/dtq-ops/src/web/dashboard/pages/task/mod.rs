@@ -436,7 +436,10 @@ fn options(task: &Record) -> Markup {
                 .map(|requeue| format!("{}, last at {}", count(requeue.times.into(), "time"), absolute(requeue.at))),
         ),
         ("Priority", Some(task.priority.to_string())),
-        ("Timeout", task.policy.timeout.map(duration)),
+        (
+            "Timeout",
+            task.policy.timeout.map(|timeout| if timeout.is_zero() { "none".to_owned() } else { duration(timeout) }),
+        ),
         ("Time to live", task.policy.ttl.map(duration)),
         ("Idempotency key", task.idempotency_key.clone()),
         ("Unique key", task.unique_key.clone()),

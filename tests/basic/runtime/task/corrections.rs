@@ -1,0 +1,153 @@
+//! An option that a deployment corrects reaches what was stored before it.
+
+use std::time::Duration;
+
+use dtq::__private::{Fields, Payload, current_flow};
+use dtq::prelude::*;
+use dtq::types::{ErrorKind, Status};
+use dtq::{AttemptOutcome, Call, Implementation, RunningWorker, TaskDef, Worker};
+use dtq_tests::{TIMEOUT, WorkerFixture, World, on_all_stores};
+
+const HOUR: Duration = Duration::from_secs(3600);
+const GO: Signal<()> = Signal::new("go");
+
+/// Declares a version of a task. It is not registered at link time, because the versions share their name.
+macro_rules! version {
+    ($name:ident, $stored_name:literal, |$def:ident| $options:block, |$ctx:pat_param| $body:block) => {
+        struct $name;
+
+        impl Task for $name {
+            type Output = Option<u64>;
+            const DEF: TaskDef = {
+                let mut $def = TaskDef::new($stored_name);
+                $options;
+                $def
+            };
+
+            fn write(&self, _: &mut Fields) -> Result<(), serde_json::Error> {
+                Ok(())
+            }
+
+            fn read(_: &mut Payload<'_>) -> Result<Self, serde_json::Error> {
+                Ok(Self)
+            }
+        }
+
+        impl Implementation for $name {
+            type Task = Self;
+
+            async fn handler($ctx: Context, _: Self) -> AttemptOutcome {
+                let result: Option<u64> = $body;
+                AttemptOutcome::Succeeded(Some(serde_json::to_vec(&result).unwrap().into()))
+            }
+        }
+    };
+}
+
+version!(
+    Wrong,
+    "corrected",
+    |def| {
+        def.priority = 1;
+        def.policy.timeout = Some(Duration::from_millis(10));
+        def.policy.max_attempts = Some(1);
+    },
+    |_| { std::future::pending().await }
+);
+
+// It returns the hours that its attempt may take.
+version!(
+    Corrected,
+    "corrected",
+    |def| {
+        def.priority = 8;
+        def.policy.timeout = Some(Duration::from_secs(5 * 3600));
+        def.policy.max_attempts = Some(7);
+        def.policy.max_crashes = 2;
+        def.policy.retention = Duration::from_secs(9 * 3600);
+    },
+    |ctx| { ctx.remaining().map(|left| left.as_secs().div_ceil(3600)) }
+);
+
+async fn deploy<T: Implementation>(fixture: &WorkerFixture<'_>) -> RunningWorker {
+    let mut app = fixture.app();
+    app.only_registered().register::<T>();
+    Worker::new(fixture.client.clone(), app, WorkerFixture::config()).unwrap().start().await.unwrap()
+}
+
+async fn a_timeout_reaches_dead_letters_and_waiting_tasks(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let call = || Call::new(Wrong).on(&fixture.client);
+    let worker = deploy::<Wrong>(&fixture).await;
+    let dead = call().await.unwrap();
+    let record = fixture.reaches(&dead, Status::DeadLettered).await;
+    assert_eq!(record.last_failure().unwrap().kind, ErrorKind::Timeout);
+    worker.stop().await;
+
+    let waiting = call().await.unwrap();
+    let own = call().timeout(2 * HOUR).await.unwrap();
+    let lifted = call().no_timeout().await.unwrap();
+    fixture.client.queue("default").dead_letters().requeue("corrected").await.unwrap();
+    let worker = deploy::<Corrected>(&fixture).await;
+    for (handle, hours) in [(dead, Some(5)), (waiting, Some(5)), (own, Some(2)), (lifted, None)] {
+        assert_eq!(handle.result(TIMEOUT).await.unwrap(), hours);
+    }
+    worker.stop().await;
+}
+
+async fn wait_for_go() -> Option<u64> {
+    current_flow().signal(GO).await;
+    None
+}
+
+version!(
+    Patient,
+    "corrected_flow",
+    |def| {
+        def.workflow = true;
+        def.policy.timeout = Some(Duration::from_secs(3 * 3600));
+    },
+    |_| { wait_for_go().await }
+);
+
+version!(
+    Hasty,
+    "corrected_flow",
+    |def| {
+        def.workflow = true;
+        def.policy.timeout = Some(HOUR);
+    },
+    |_| { wait_for_go().await }
+);
+
+async fn a_started_workflow_keeps_its_deadline(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let call = || Call::new(Patient).retention(24 * HOUR).on(&fixture.client);
+    let worker = deploy::<Patient>(&fixture).await;
+    let (signalled, abandoned) = (call().await.unwrap(), call().await.unwrap());
+    fixture.reaches(&signalled, Status::Waiting).await;
+    fixture.reaches(&abandoned, Status::Waiting).await;
+    worker.stop().await;
+
+    let unstarted = call().await.unwrap();
+    let worker = deploy::<Hasty>(&fixture).await;
+    let timed_out = async |handle: &Handle<Option<u64>>| {
+        fixture.reaches(handle, Status::Cancelled).await.last_failure().unwrap().message.clone()
+    };
+    fixture.reaches(&unstarted, Status::Waiting).await;
+    w.advance(2 * HOUR);
+    assert_eq!(timed_out(&unstarted).await, "its timeout of 1h has passed");
+    // A signal that it does not wait for makes the new version look at its deadline.
+    signalled.signal(Signal::new("other"), ()).await.unwrap();
+    fixture.reaches(&signalled, Status::Waiting).await;
+    signalled.signal(GO, ()).await.unwrap();
+    fixture.reaches(&signalled, Status::Succeeded).await;
+    w.advance(2 * HOUR);
+    assert_eq!(timed_out(&abandoned).await, "its timeout of 3h has passed");
+    worker.stop().await;
+}
+
+on_all_stores! {
+    a_timeout_reaches_dead_letters_and_waiting_tasks,
+    a_started_workflow_keeps_its_deadline,
+}
