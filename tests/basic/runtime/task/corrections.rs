@@ -5,8 +5,8 @@ use std::time::Duration;
 use dtq::__private::{Fields, Payload, current_flow};
 use dtq::prelude::*;
 use dtq::types::{ErrorKind, Status};
-use dtq::{AttemptOutcome, Call, Implementation, RunningWorker, TaskDef, Worker};
-use dtq_tests::{TIMEOUT, WorkerFixture, World, on_all_stores};
+use dtq::{AttemptOutcome, Call, Implementation, NewSchedule, Recurrence, RunningWorker, TaskDef, Worker};
+use dtq_tests::{TIMEOUT, WorkerFixture, World, eventually, on_all_stores};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const GO: Signal<()> = Signal::new("go");
@@ -95,6 +95,29 @@ async fn a_timeout_reaches_dead_letters_and_waiting_tasks(w: &World) {
     worker.stop().await;
 }
 
+async fn a_schedule_keeps_only_the_options_of_its_call(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let schedules = fixture.client.schedules();
+    let hourly = NewSchedule::new("hourly", Recurrence::every(HOUR).unwrap(), &Call::new(Wrong).max_crashes(3));
+    let id = schedules.add(hourly.unwrap()).await.unwrap();
+    let stored = async || schedules.get(&id).await.unwrap().unwrap().schedule;
+    let worker = deploy::<Corrected>(&fixture).await;
+    eventually("the next run is computed", async || stored().await.next_run_at).await;
+    w.advance(HOUR);
+    let by_worker = eventually("a run", async || stored().await.last_task_id).await;
+    eventually("the definition", async || w.store().definitions(Some("corrected")).await.unwrap().pop_first()).await;
+    let by_client = schedules.run_now(&id).await.unwrap().id().clone();
+
+    for task in [by_worker, by_client] {
+        assert_eq!(fixture.client.handle::<u64>(task.clone()).result(TIMEOUT).await.unwrap(), 5);
+        let record = w.record(&task).await;
+        let policy = record.policy;
+        assert_eq!((record.priority.level(), policy.max_attempts, policy.retention), (8, Some(7), 9 * HOUR));
+        assert_eq!(policy.max_crashes, 3);
+    }
+    worker.stop().await;
+}
+
 async fn wait_for_go() -> Option<u64> {
     current_flow().signal(GO).await;
     None
@@ -149,5 +172,6 @@ async fn a_started_workflow_keeps_its_deadline(w: &World) {
 
 on_all_stores! {
     a_timeout_reaches_dead_letters_and_waiting_tasks,
+    a_schedule_keeps_only_the_options_of_its_call,
     a_started_workflow_keeps_its_deadline,
 }

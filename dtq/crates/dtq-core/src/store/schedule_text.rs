@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::internal::canonical;
 use crate::types::{
-    FailureHandler, Metadata, MissedRunPolicy, OverlapPolicy, Policy, Priority, ScheduleId, ScheduleSpec, Timing,
-    check_task_name,
+    FailureHandler, Metadata, MissedRunPolicy, OverlapPolicy, OwnOptions, Policy, Priority, ScheduleId, ScheduleSpec,
+    Timing, check_task_name,
 };
 
 /// The stored fields. Unknown fields are ignored, because a newer version may have written them.
@@ -34,6 +34,8 @@ struct Text {
     #[serde(flatten)]
     policy: Policy,
     #[serde(skip_serializing_if = "Option::is_none")]
+    own_options: Option<OwnOptions>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     on_failure: Option<FailureHandler>,
     #[serde(default, skip_serializing_if = "Metadata::is_empty")]
     meta: Metadata,
@@ -53,6 +55,7 @@ pub fn write(spec: &ScheduleSpec) -> String {
         priority: spec.priority.level(),
         group: spec.group.clone(),
         policy: spec.policy,
+        own_options: spec.own_options,
         on_failure: spec.on_failure.as_deref().cloned(),
         meta: spec.metadata.clone(),
     };
@@ -84,6 +87,7 @@ pub fn read(id: ScheduleId, text: &str, payload: Bytes) -> Option<ScheduleSpec> 
         on_failure: text.on_failure.map(Arc::new),
         metadata: text.meta,
         policy: text.policy,
+        own_options: text.own_options,
     })
 }
 
@@ -104,6 +108,7 @@ mod tests {
             on_failure: Some(Arc::new(FailureHandler::new("alert", "failed"))),
             metadata: Metadata::from_iter([("team", "billing")]),
             policy: Policy { ttl: Some(Duration::from_millis(5)), ..Policy::DEFAULT },
+            own_options: Some(OwnOptions { ttl: true, ..OwnOptions::default() }),
         }
     }
 

@@ -51,7 +51,7 @@ pub use metadata::Metadata;
 pub use metrics::*;
 pub use name::{NameError, Priority, PriorityError, QueueName, check_task_name};
 pub use on_failure::FailureHandler;
-pub use options::{Delay, NewTask, OnDeadLetter};
+pub use options::{Delay, NewTask, OnDeadLetter, OwnOptions};
 pub use outbox::*;
 pub use policy::{Policy, UNLIMITED_ATTEMPTS, attempt_limit};
 pub use progress::{Fraction, LogLine, Progress};

@@ -65,6 +65,19 @@ impl OnDeadLetter {
     }
 }
 
+/// Which of a task's stored options its call has set. The others come from the definition of the task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[allow(clippy::struct_excessive_bools, missing_docs, reason = "one for each option, with its name")]
+pub struct OwnOptions {
+    pub priority: bool,
+    pub max_attempts: bool,
+    pub max_crashes: bool,
+    pub ttl: bool,
+    pub retention: bool,
+    pub dead_letter: bool,
+}
+
 buildable!(
     /// A task to enqueue. The store creates its id. Start with [`NewTask::new`], because new releases add fields.
     #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,6 +95,9 @@ buildable!(
         pub delay: Delay,
         /// The options that are stored with the task.
         pub policy: Policy,
+        /// `None` unless the options were taken from a definition and a call.
+        #[doc(hidden)]
+        pub own_options: Option<OwnOptions>,
         /// The idempotency key.
         pub idempotency: Option<Idempotency>,
         /// The unique key.
@@ -119,6 +135,7 @@ impl NewTask {
             priority: Priority::default(),
             delay: Delay::None,
             policy: Policy::DEFAULT,
+            own_options: None,
             idempotency: None,
             unique: None,
             group: None,

@@ -12,7 +12,7 @@ use super::id::TaskId;
 use super::metadata::Metadata;
 use super::name::{NameError, Priority, QueueName, check_schedule_name};
 use super::on_failure::FailureHandler;
-use super::options::NewTask;
+use super::options::{NewTask, OwnOptions};
 use super::policy::Policy;
 use super::timestamp::Timestamp;
 
@@ -181,6 +181,9 @@ buildable!(
         pub group: Option<String>,
         /// The options that are stored with each task.
         pub policy: Policy,
+        /// If this is set, each run takes the other options from the current definition of the task.
+        #[doc(hidden)]
+        pub own_options: Option<OwnOptions>,
         /// The task to enqueue if a task of the schedule fails permanently.
         pub on_failure: Option<Arc<FailureHandler>>,
         /// The metadata of each task.
@@ -206,6 +209,7 @@ impl ScheduleSpec {
             priority: task.priority,
             group: task.group,
             policy: task.policy,
+            own_options: task.own_options,
             on_failure: task.on_failure,
             metadata: task.metadata,
         })
@@ -221,6 +225,7 @@ impl ScheduleSpec {
             priority: self.priority,
             group: self.group.clone(),
             policy: self.policy,
+            own_options: self.own_options,
             on_failure: self.on_failure.clone(),
             metadata: self.metadata.clone(),
             ..NewTask::new(queue, self.task.as_str(), self.payload.clone())
@@ -233,7 +238,7 @@ impl ScheduleSpec {
     pub fn task_before(&self, next_run: Duration) -> NewTask {
         const MAX_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
         let mut task = self.new_task();
-        if task.policy.retention == Policy::DEFAULT.retention {
+        if task.policy.retention == Policy::DEFAULT.retention && !self.own_options.is_some_and(|own| own.retention) {
             task.policy.retention = next_run.clamp(Policy::DEFAULT.retention, MAX_RETENTION);
         }
         task

@@ -188,7 +188,9 @@ impl Checker<'_> {
         let schedules = self.client.queue(queue).schedules().await?.into_iter().map(|info| info.schedule);
         for spec in schedules.filter(|schedule| schedule.origin == ScheduleOrigin::Client).map(|schedule| schedule.spec)
         {
-            if let Some(reason) = self.call_problem(&spec.task, &spec.payload, spec.on_failure.as_deref()) {
+            // Otherwise each run gets the task's current `on_failure` task.
+            let on_failure = spec.on_failure.as_deref().filter(|_| spec.own_options.is_none());
+            if let Some(reason) = self.call_problem(&spec.task, &spec.payload, on_failure) {
                 report.problems.add(queue.clone(), spec.task, format!("in a schedule: {reason}"), spec.id.to_string());
             }
         }

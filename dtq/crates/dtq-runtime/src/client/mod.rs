@@ -9,6 +9,7 @@ mod call;
 pub(crate) mod changes;
 mod completion;
 mod current;
+pub(crate) mod current_options;
 mod deadlock;
 mod defaults;
 mod encoder;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dtq_core::build;
 use dtq_core::types::{
-    Delay, Limit, Metadata, NewTask, Policy, Priority, QueueName, Unique, UniqueMode, attempt_limit,
+    Delay, Limit, Metadata, NewTask, OwnOptions, Policy, Priority, QueueName, Unique, UniqueMode, attempt_limit,
 };
 
 use super::EnqueueError;
@@ -80,6 +80,14 @@ impl Overrides {
             priority,
             delay: self.delay,
             policy: self.policy(task.policy),
+            own_options: Some(OwnOptions {
+                priority: self.priority.is_some(),
+                max_attempts: self.max_attempts.is_some(),
+                max_crashes: self.max_crashes.is_some(),
+                ttl: self.ttl.is_some(),
+                retention: self.retention.is_some(),
+                dead_letter: self.dead_letter.is_some(),
+            }),
             ordered: task.ordered,
             is_limited: task.announces_limits,
             on_failure: task.on_failure,

@@ -11,6 +11,7 @@ use dtq_core::types::{
     stored_secrets,
 };
 
+use super::current_options::CurrentOptions;
 use super::{Call, Client, EnqueueError, Handle};
 use crate::secret::{KEY_RING, KeyRing};
 use crate::task::definition::Task;
@@ -78,7 +79,7 @@ pub struct NewSchedule {
 impl NewSchedule {
     /// Creates a schedule that enqueues `call` at each run.
     ///
-    /// The schedule belongs to the call's queue, and the call's options apply to each of its tasks.
+    /// The call's own options apply to each of its tasks. The others are those that the task has at the time of each run.
     ///
     /// # Errors
     /// Returns [`ScheduleError::Name`] if the name is invalid. Returns [`ScheduleError::Enqueue`] if the call cannot be
@@ -326,7 +327,10 @@ impl Schedules {
     pub async fn run_now(&self, id: &ScheduleId) -> Result<Handle<serde_json::Value>, ScheduleError> {
         for _ in 0..MAX_TRIES {
             let info = self.get(id).await?.ok_or_else(|| ScheduleError::NotFound(id.clone()))?;
-            let schedule = info.schedule;
+            let mut schedule = info.schedule;
+            if let Some(current) = CurrentOptions::stored(&**self.client.store(), &schedule.spec.task).await? {
+                current.apply_to(&mut schedule.spec);
+            }
             // An upper bound on the time until the next run. It counts from the last run, so that no clock is needed.
             // It only determines how long the finished task is kept.
             let until_next_run =

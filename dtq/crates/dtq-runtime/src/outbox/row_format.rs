@@ -87,7 +87,7 @@ fn lost_field<'a>(stored: &'a Value, decoded: &Value) -> Option<&'a str> {
 
 pub(super) fn write_task(new: NewTask) -> Columns {
     // Names every field, so that a new option needs a decision. Ordered tasks are refused, only workers and relays set
-    // the step, the schedule and the age, and `is_limited` is only a hint.
+    // the step, the schedule and the age, `is_limited` is only a hint, and no store reads `own_options`.
     let Fields::<NewTask> {
         queue,
         task,
@@ -104,6 +104,7 @@ pub(super) fn write_task(new: NewTask) -> Columns {
         step: _,
         schedule: _,
         is_limited: _,
+        own_options: _,
         age: _,
     } = new.into_fields();
     let stored = StoredTask {

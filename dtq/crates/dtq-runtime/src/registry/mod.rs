@@ -374,7 +374,8 @@ fn declared_schedule(def: &TaskDef) -> Option<ScheduleSpec> {
     let task = build!(NewTask { payload: "{}".into(), ..Overrides::default().resolve(def.defaults()).ok()? });
     let Ok(Some(recurrence)) = def.recurrence() else { return None };
     let spec = ScheduleSpec::new(def.name, recurrence.timing().clone(), task).ok()?;
-    Some(build!(ScheduleSpec { missed: def.missed, overlap: def.overlap, ..spec }))
+    // The newest worker declares all options, whichever worker starts a run.
+    Some(build!(ScheduleSpec { missed: def.missed, overlap: def.overlap, own_options: None, ..spec }))
 }
 
 #[cfg(test)]

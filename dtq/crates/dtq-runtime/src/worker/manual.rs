@@ -207,7 +207,7 @@ pub(crate) async fn run_due_schedules(store: &dyn Store, schedules: &[ScheduleSp
                 next_due = [next_due, claimed.next_due].into_iter().flatten().min();
                 break;
             }
-            schedule_runs::start(store, &claimed.due_schedules, &state).await;
+            schedule_runs::start(store, None, &claimed.due_schedules, &state).await;
         }
     }
     Ok(next_due)

@@ -69,7 +69,7 @@ impl ClaimLoop {
         let worker = self.worker();
         if !due.is_empty() {
             let _pending = worker.liveness.call("start scheduled runs");
-            schedule_runs::start(worker.store(), due, &self.run_state).await;
+            schedule_runs::start(worker.store(), Some(&worker.registry), due, &self.run_state).await;
         }
     }
 }

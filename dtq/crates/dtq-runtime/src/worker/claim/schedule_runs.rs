@@ -11,6 +11,9 @@ use dtq_core::store::{
 };
 use dtq_core::types::{MissedRunPolicy, QueueName, ScheduleId, ScheduleSpec, Status, StepKind, TaskId, Timestamp};
 
+use crate::client::current_options::CurrentOptions;
+use crate::registry::Registry;
+
 /// How many unfinished steps of the previous run are checked when a run is skipped.
 const MAX_CHECKED_STEPS: usize = 1024;
 
@@ -41,7 +44,8 @@ impl RunState {
 
 /// Starts the due runs of the schedules that a claim has returned, and logs failures. A later claim of any worker
 /// returns those schedules again.
-pub(crate) async fn start(store: &dyn Store, all: &[DueSchedule], state: &RunState) {
+pub(crate) async fn start(store: &dyn Store, registry: Option<&Registry>, all: &[DueSchedule], state: &RunState) {
+    let all = &with_current_options(store, registry, all.to_vec()).await;
     let Some(DueSchedule { schedule, now }) = all.first() else { return };
     let queue = schedule.spec.id.queue();
     let busy_since = state.busy_since(queue, all.len(), *now);
@@ -73,6 +77,29 @@ pub(crate) async fn start(store: &dyn Store, all: &[DueSchedule], state: &RunSta
             Err(error) => batch.iter().for_each(|(due, _)| log_failure(due, &error, state)),
         }
     }
+}
+
+/// Gives schedules the options that their tasks have in this worker, or else in the worker that started last.
+async fn with_current_options(
+    store: &dyn Store,
+    registry: Option<&Registry>,
+    mut all: Vec<DueSchedule>,
+) -> Vec<DueSchedule> {
+    let mut by_task = HashMap::new();
+    for spec in all.iter_mut().map(|due| &mut due.schedule.spec) {
+        if spec.own_options.is_some() && !by_task.contains_key(&spec.task) {
+            let current = match registry.and_then(|registry| registry.get(&spec.task)) {
+                Some(task) => Some(CurrentOptions::of(&task.def)),
+                // On a cluster, the outage of another node must not stop the runs. They then have the stored options.
+                None => CurrentOptions::stored(store, &spec.task).await.unwrap_or_default(),
+            };
+            by_task.insert(spec.task.clone(), current);
+        }
+        if let Some(Some(current)) = by_task.get(&spec.task) {
+            current.apply_to(spec);
+        }
+    }
+    all
 }
 
 fn fits(batch: &[(&DueSchedule, ScheduleRun)], run: &ScheduleRun) -> bool {
@@ -214,6 +241,7 @@ mod tests {
             on_failure: None,
             metadata: dtq_core::types::Metadata::new(),
             policy: Policy::DEFAULT,
+            own_options: None,
         });
         let next = Some(Timestamp::from_millis(HOUR));
         let schedule = build!(Schedule {

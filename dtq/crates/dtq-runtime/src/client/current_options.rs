@@ -1,0 +1,48 @@
+//! The options that a task has now, for what was stored under earlier ones.
+
+use std::sync::Arc;
+
+use dtq_core::store::{Store, StoreError};
+use dtq_core::types::{FailureHandler, Policy, Priority, ScheduleSpec};
+use serde::Deserialize;
+
+use crate::task::definition::TaskDef;
+
+/// Part of a task's definition.
+#[derive(Deserialize)]
+pub(crate) struct CurrentOptions {
+    priority: u8,
+    #[serde(flatten)]
+    pub(crate) policy: Policy,
+    on_failure: Option<FailureHandler>,
+}
+
+impl CurrentOptions {
+    pub(crate) fn of(def: &TaskDef) -> Self {
+        let on_failure = def.failure_handler().map(Arc::unwrap_or_clone);
+        Self { priority: def.priority, policy: def.stored_policy(), on_failure }
+    }
+
+    /// Returns those of the worker that started last, if any worker has stored a readable definition.
+    pub(crate) async fn stored(store: &dyn Store, task: &str) -> Result<Option<Self>, StoreError> {
+        Ok(store.definitions(Some(task)).await?.remove(task).and_then(|json| serde_json::from_str(&json).ok()))
+    }
+
+    /// Replaces the options of a schedule, except those that its call has set.
+    pub(crate) fn apply_to(&self, spec: &mut ScheduleSpec) {
+        fn inherit<T>(option: &mut T, current: T, is_own: bool) {
+            if !is_own {
+                *option = current;
+            }
+        }
+        let Some(own) = spec.own_options else { return };
+        let policy = &mut spec.policy;
+        inherit(&mut spec.priority, Priority::new(self.priority).unwrap_or_default(), own.priority);
+        inherit(&mut policy.max_attempts, self.policy.max_attempts, own.max_attempts || policy.workflow);
+        inherit(&mut policy.max_crashes, self.policy.max_crashes, own.max_crashes);
+        inherit(&mut policy.ttl, self.policy.ttl, own.ttl);
+        inherit(&mut policy.retention, self.policy.retention, own.retention);
+        inherit(&mut policy.dead_letter, self.policy.dead_letter, own.dead_letter);
+        spec.on_failure = self.on_failure.clone().map(Arc::new);
+    }
+}
