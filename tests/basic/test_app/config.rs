@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use dtq::prelude::*;
-use dtq::types::{Backoff, Status};
+use dtq::types::{Backoff, ErrorKind, Status};
 
+const HOUR: Duration = Duration::from_secs(3600);
 const PROVIDER: dtq::QueueDef = dtq::queue!(name = "configured", max_depth = 100);
 
 #[dtq::task(queue = PROVIDER, max_attempts = 2, priority = 7, on_failure = report_delivery)]
@@ -22,10 +23,29 @@ async fn delivers_as_a_step(flow: &Flow) -> Result<(), TaskError> {
     Ok(flow.run(deliver::enqueue()).await?)
 }
 
+#[dtq::task]
+async fn throttled() {}
+
+#[dtq::task]
+async fn perishable() {}
+
+#[dtq::task]
+async fn throttled_elsewhere(flow: &Flow) -> Result<(), TaskError> {
+    Ok(flow.run(throttled::enqueue().queue("other")).await?)
+}
+
+#[dtq::task]
+async fn perishes_as_a_step(flow: &Flow) -> Result<(), TaskError> {
+    flow.compensate(throttled::enqueue());
+    Ok(flow.run(perishable::enqueue().delay(HOUR)).await?)
+}
+
 #[dtq::config]
 fn configure(config: &mut dtq::Config) -> Result<(), String> {
     config.task::<deliver>().max_attempts(3).backoff(r#"linear(step = "10m")"#.parse()?);
     config.task::<report_delivery>().max_attempts(1);
+    config.task::<throttled>().concurrency(Some(50));
+    config.task::<perishable>().ttl(Some(HOUR / 2));
     config.queue(PROVIDER).max_depth(Some(2));
     Ok(())
 }
@@ -52,6 +72,27 @@ async fn a_step_is_configured_and_a_call_has_the_last_word(t: &TestApp) {
 async fn a_queue_has_its_configured_limits(_: &TestApp) {
     deliver::enqueue_many([(), ()]).await.unwrap();
     assert!(matches!(deliver::enqueue().await, Err(EnqueueError::QueueFull { .. })));
+}
+
+#[dtq::test]
+async fn a_configured_limit_refuses_no_call(t: &TestApp) {
+    throttled::enqueue().queue("other").await.unwrap();
+    throttled_elsewhere::enqueue().await.unwrap();
+    t.run_to_end().await.assert_all_succeeded().assert_ran::<throttled>(2);
+}
+
+#[dtq::test]
+async fn a_setting_that_refuses_a_call_is_named_and_undoes_no_saga(t: &TestApp) {
+    let names_setting = |error: &str| error.contains("config.rs:") && error.ends_with("sets its `ttl`");
+    assert!(names_setting(&perishable::enqueue().delay(HOUR).await.unwrap_err().to_string()));
+    assert!(!names_setting(&perishable::enqueue().delay(HOUR).ttl(HOUR).await.unwrap_err().to_string()));
+
+    let saga = perishes_as_a_step::enqueue().await.unwrap();
+    t.drain().await.assert_ran::<throttled>(0);
+    let record = saga.record().await.unwrap().unwrap();
+    let failure = record.last_failure().unwrap();
+    assert_eq!((record.status, failure.kind), (Status::Retrying, ErrorKind::Blocked));
+    assert!(names_setting(&failure.message), "{failure:?}");
 }
 
 #[test]

@@ -52,7 +52,21 @@ async fn the_file_applies_to_workers_and_to_callers_with_or_without_it(w: &World
     assert_eq!(attempts(stdout_of(enqueue.env("DTQ_URL", &fixture.url))).await, Some(8));
 }
 
+async fn a_configured_limit_also_applies_in_the_queue_that_a_call_chooses(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    let dir = folder(TOML);
+    let mut enqueue = Program::command(&["enqueue", "keyed", r#"{"n": 1}"#, "--queue", "other"]);
+    let id: TaskId = stdout_of(enqueue.env("DTQ_URL", &fixture.url).current_dir(dir.path())).trim().parse().unwrap();
+
+    let _worker = Program::start_in(dir, Program::command(&["--queues", "other"]).env("DTQ_URL", &fixture.url));
+    eventually("the task has run", async || w.get(&id).await.filter(|task| task.status.is_terminal())).await;
+    let limits = fixture.client.queue("other").limits().await.unwrap();
+    let own = limits.tasks.iter().find(|task| task.task == "keyed").unwrap();
+    assert_eq!(own.rate(), Limit::AtMost(Rate::per_second(100)));
+}
+
 on_all_stores! {
+    a_configured_limit_also_applies_in_the_queue_that_a_call_chooses,
     the_file_applies_to_workers_and_to_callers_with_or_without_it,
 }
 

@@ -87,6 +87,7 @@ impl Options {
                 return Err(EnqueueError::DeadlineExceeded { task: task.task });
             }
             task.policy.ttl = Some(task.policy.ttl.map_or(time_left, |ttl| ttl.min(time_left)));
+            task.own_options.get_or_insert_default().ttl |= task.policy.ttl == Some(time_left);
         }
         Ok(task)
     }

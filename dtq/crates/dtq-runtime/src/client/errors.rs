@@ -28,7 +28,7 @@ pub enum EnqueueError {
         /// The rule that the value breaks.
         rule: &'static str,
     },
-    /// The program's [configuration](crate::Config) is invalid, or does not fit this task.
+    /// The program's [configuration](crate::Config) is invalid, or does not fit this task or call.
     #[error("{0}")]
     InvalidConfig(String),
     /// The encoded arguments are too large.

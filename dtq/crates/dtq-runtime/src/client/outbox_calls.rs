@@ -9,6 +9,7 @@ use dtq_core::types::{NewTask, UniqueMode};
 use serde_json::{Map, Value};
 
 use super::call::{OneOrMany, Options};
+use super::validation::conflict_with_ttl;
 use super::{Call, CallMany, Encoder, EnqueueError};
 use crate::task::definition::Task;
 use crate::task::keys::{ALL_ARGUMENTS, Keys, names_in};
@@ -54,11 +55,12 @@ pub(crate) fn check(
         );
     }
     if task.unique.is_some() && task.policy.ttl.is_some() {
-        return refuse(
+        return Err(conflict_with_ttl(
+            task,
             "ttl",
             "a row that has expired in the outbox would take the place of newer calls with its unique key: leave out \
              this option",
-        );
+        ));
     }
     Ok(())
 }

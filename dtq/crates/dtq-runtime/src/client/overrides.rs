@@ -89,7 +89,7 @@ impl Overrides {
                 dead_letter: self.dead_letter.is_some(),
             }),
             ordered: task.ordered,
-            is_limited: task.announces_limits,
+            is_limited: task.announces_limits && queue.as_str() == task.queue,
             on_failure: task.on_failure,
             metadata: self.metadata.clone(),
             ..NewTask::new(queue, task.name, Bytes::new())

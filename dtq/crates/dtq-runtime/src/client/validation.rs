@@ -8,6 +8,7 @@ use dtq_core::store::{BATCH, Store};
 use dtq_core::types::{Delay, MAX_KEY_LEN, NewTask, OnDeadLetter, Policy, Timestamp, UniqueMode, check_task_name};
 
 use super::EnqueueError;
+use crate::task::config::Config;
 
 /// The start of the keys that identify who has submitted a task over HTTP. A key that is built from untrusted arguments
 /// must not give a submitter access to the task, so no caller may choose such a key.
@@ -142,6 +143,16 @@ impl ClientLimits {
 const EXPIRES_FIRST: &str =
     "the task would expire before it is due: shorten the delay, or raise the `ttl`, which counts from the enqueue";
 
+/// Returns the error for a call that does not fit its time to live. It names the setting, if that is the cause.
+pub(super) fn conflict_with_ttl(task: &NewTask, option: &'static str, rule: &'static str) -> EnqueueError {
+    let error = EnqueueError::Invalid { task: task.task.clone(), option, rule };
+    let is_inherited = task.own_options.is_some_and(|own| !own.ttl);
+    match Config::get().ok().and_then(|config| config.source(&task.task, "ttl")) {
+        Some(source) if is_inherited => EnqueueError::InvalidConfig(format!("{error}; {source} sets its `ttl`")),
+        _ => error,
+    }
+}
+
 /// Rejects an `at` beyond the `ttl`. The store's clock decides, but is read only if the client's clock finds one.
 pub(super) async fn check_due_times(store: &dyn Store, tasks: &[NewTask]) -> Result<(), EnqueueError> {
     let first_expiring = |now| tasks.iter().enumerate().find(|(_, task)| task.expires_before_start(now));
@@ -150,8 +161,7 @@ pub(super) async fn check_due_times(store: &dyn Store, tasks: &[NewTask]) -> Res
     }
     let now = store.now().await.map_err(|cause| EnqueueError::Store { tasks: tasks.len(), cause })?;
     let Some((index, task)) = first_expiring(now) else { return Ok(()) };
-    let error = EnqueueError::Invalid { task: task.task.clone(), option: "at", rule: EXPIRES_FIRST };
-    Err(error.of_many(index, tasks.len()))
+    Err(conflict_with_ttl(task, "at", EXPIRES_FIRST).of_many(index, tasks.len()))
 }
 
 /// Rejects a `delay` or `debounce` that is not shorter than the `ttl`. An `at` beyond the `ttl` only logs a warning
@@ -160,7 +170,7 @@ pub(crate) fn check_timing(task: &NewTask) -> Result<(), EnqueueError> {
     match (task.effective_delay(), task.policy.ttl) {
         (Delay::After(delay), Some(ttl)) if delay >= ttl => {
             let option = if task.delay == Delay::None { "debounce" } else { "delay" };
-            return Err(EnqueueError::Invalid { task: task.task.clone(), option, rule: EXPIRES_FIRST });
+            return Err(conflict_with_ttl(task, option, EXPIRES_FIRST));
         }
         (Delay::At(at), Some(ttl)) if task.expires_before_start(Clock::System.now()) => {
             tracing::warn!(task = task.task, %at, ?ttl, "{EXPIRES_FIRST}");

@@ -34,8 +34,8 @@ pub struct Definition {
     #[cfg_attr(feature = "web", schema(inline))]
     pub policy: Policy,
     pub(crate) concurrency: Option<u32>,
-    /// True if it or its `on_failure` task has a concurrency limit or a rate. Its calls then cannot go to another
-    /// queue.
+    /// True if it or its `on_failure` task has a concurrency limit or a rate in its attribute. Its calls then cannot go
+    /// to another queue.
     #[serde(default)]
     pub(crate) has_limits: bool,
     /// `null` for a workflow.

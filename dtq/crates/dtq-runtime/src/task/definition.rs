@@ -192,6 +192,8 @@ pub struct TaskDef {
     pub workflow: bool,
     /// True for a task without a body. Only its implementation knows whether it is a plain function or a workflow.
     pub(crate) is_declaration: bool,
+    /// True if the configuration has replaced options of a task whose attribute has no limits.
+    pub(crate) has_only_configured_limits: bool,
     /// The location of the definition.
     pub location: &'static Location<'static>,
 }
@@ -208,6 +210,12 @@ impl TaskDef {
         let limits_concurrency = self.concurrency.is_some() || self.group_concurrency.is_some() || limits_batches;
         let limits_rate = self.rate.is_some() || self.group_rate.is_some();
         limits_concurrency || limits_rate
+    }
+
+    /// Returns true if its calls must stay in its queue, so that one limit counts them all. A limit that only the
+    /// configuration has must not make calls fail, so it is counted in each queue.
+    const fn is_bound_to_queue(&self) -> bool {
+        self.has_limits() && !self.has_only_configured_limits
     }
 
     /// Returns true if its options promise that certain tasks never run at the same time.
@@ -261,6 +269,7 @@ impl TaskDef {
             blocking: false,
             workflow: false,
             is_declaration: false,
+            has_only_configured_limits: false,
             location: Location::caller(),
         }
     }
@@ -286,7 +295,7 @@ impl TaskDef {
             priority,
             policy: self.stored_policy(),
             ordered,
-            is_bound_to_queue: self.has_limits() || self.on_failure.is_some_and(Self::has_limits),
+            is_bound_to_queue: self.is_bound_to_queue() || self.on_failure.is_some_and(Self::is_bound_to_queue),
             // Group limits need no hint, because a task with a group goes to its lane anyway. The worker enforces the
             // limit of batches.
             announces_limits: self.concurrency.is_some() || self.rate.is_some(),

@@ -21,8 +21,8 @@ use super::commands::{Command, Matching};
 use super::determinism::Trace;
 use super::errors::{StepError, Stop};
 use super::step::CleanupCalls;
-use crate::client::ClientLimits;
 use crate::client::validation::check_timing;
+use crate::client::{ClientLimits, EnqueueError};
 use crate::secret::decoding;
 use crate::task::definition::TaskDef;
 
@@ -55,11 +55,15 @@ impl Issued {
     }
 
     /// Returns why a new command is invalid. A step must not start if its compensation could not.
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(super) fn check(&self) -> Result<(), Stop> {
         let cleanup = self.cleanup_tasks();
-        cleanup.iter().try_for_each(check_cleanup)?;
-        self.tasks.iter().try_for_each(|task| check_task(task, self.command.is_step()))?;
-        self.tasks.iter().chain(cleanup).try_for_each(check_timing).map_err(|error| error.to_string())
+        cleanup.iter().try_for_each(check_cleanup).map_err(Stop::Failed)?;
+        self.tasks.iter().try_for_each(|task| check_task(task, self.command.is_step())).map_err(Stop::Failed)?;
+        self.tasks.iter().chain(cleanup).try_for_each(check_timing).map_err(|error| match error {
+            // The workflow continues once the setting is corrected.
+            EnqueueError::InvalidConfig(reason) => Stop::Blocked(reason),
+            error => Stop::Failed(error.to_string()),
+        })
     }
 
     /// Returns the tasks of the cleanup that it declares, if they are known by now.

@@ -137,6 +137,11 @@ impl Config {
         self.check(&def).map(|()| def.defaults())
     }
 
+    /// Returns the file and the line that set an option of a task.
+    pub(crate) fn source(&self, task: &str, option: &str) -> Option<&str> {
+        Some(&self.tasks.get(task)?.settings.list().find(|set| set.option == option)?.source)
+    }
+
     /// Returns a queue with its configured limits.
     pub(crate) fn apply_to_queue(&self, queue: QueueDef) -> Result<QueueDef, String> {
         let Some(QueueConfig(settings)) = self.queues.get(queue.name) else { return Ok(queue) };

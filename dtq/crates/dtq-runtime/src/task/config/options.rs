@@ -202,7 +202,8 @@ impl TaskConfig {
 
     pub(super) fn apply(&self, def: &TaskDef) -> TaskDef {
         let has_schedule = self.settings.list().any(|set| matches!(set.option, "cron" | "every"));
-        self.settings.apply(if has_schedule { TaskDef { cron: None, every: None, ..*def } } else { *def })
+        let def = TaskDef { has_only_configured_limits: !def.has_limits(), ..*def };
+        self.settings.apply(if has_schedule { TaskDef { cron: None, every: None, ..def } } else { def })
     }
 
     /// Like [`Self::apply`], for the `on_failure` option of other tasks.

@@ -63,7 +63,11 @@ impl Execution {
                 self.observe();
             } else {
                 self.function.flow.shared().trace.difference_accepted();
-                differences.extra.iter().try_for_each(Issued::check).map_err(Stop::InvalidCallInReplay)?;
+                let checked = differences.extra.iter().try_for_each(Issued::check);
+                checked.map_err(|stop| match stop {
+                    Stop::Failed(reason) => Stop::InvalidCallInReplay(reason),
+                    blocked => blocked,
+                })?;
                 self.record(None, differences.extra).map_err(|stop| match stop {
                     Stop::Failed(reason) => Stop::InvalidCallInReplay(reason),
                     other => other,
