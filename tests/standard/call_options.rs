@@ -16,6 +16,10 @@ const HOUR: Duration = Duration::from_secs(3600);
 #[dtq::task]
 async fn with_options(_number: u32) {}
 
+/// Its keys are apart from those of `with_options`.
+#[dtq::task(queue = "http")]
+async fn over_http(_number: u32) {}
+
 type Methods = fn(Call<with_options>) -> Call<with_options>;
 
 fn cases() -> [(Value, Methods); 5] {
@@ -55,7 +59,7 @@ async fn by_command(w: &World, number: u32, options: &Value) -> Result<TaskId, S
 
 async fn by_request(w: &World, number: u32, options: &Value) -> Result<TaskId, String> {
     let mut body = options.clone();
-    (body["task"], body["queue"], body["payload"]) = (json!("with_options"), json!("http"), json!({"number": number}));
+    (body["task"], body["queue"], body["payload"]) = (json!("over_http"), json!("http"), json!({"number": number}));
     let request = Request::post("/api/v1/tasks").header("content-type", "application/json");
     let reply = send(&site(w, Role::Operate), request, body.to_string()).await;
     let json: Value = serde_json::from_str(&reply.html).unwrap();

@@ -1,9 +1,10 @@
 //! Groups, order, concurrency limits and rates on the test's clock, and declared tasks.
 
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use dtq::prelude::*;
+use dtq::{NewSchedule, Recurrence};
 
 #[dtq::task(group = "{customer}", ordered, backoff = fixed("1m"))]
 async fn ordered_event(ctx: &Context, customer: u32, event: u32) -> Result<(u32, u32), TaskError> {
@@ -80,6 +81,44 @@ async fn a_call_chooses_the_limits_that_its_group_shares(t: &TestApp) {
         translate::enqueue_many([tenant; 2]).queue(plan).await.unwrap();
     }
     assert_eq!(t.drain().await.attempts().len(), 1 + 3);
+}
+
+static HAS_UPGRADED: AtomicBool = AtomicBool::new(false);
+
+#[dtq::task(unique = "{tenant}")]
+async fn digest(tenant: u32, _version: u32) -> Result<(), TaskError> {
+    let plan = if HAS_UPGRADED.load(Ordering::Relaxed) { PAID_PLAN } else { FREE_PLAN };
+    summarize::enqueue(tenant).queue(plan).await?;
+    Ok(())
+}
+
+#[dtq::task]
+async fn daily_digest(tenant: u32) -> Result<(), TaskError> {
+    digest::enqueue(tenant, 0).await?;
+    Ok(())
+}
+
+#[dtq::test]
+async fn a_tenant_that_changes_its_plan_keeps_one_unique_task_and_one_schedule(t: &TestApp) {
+    let daily = |call| NewSchedule::new("tenant-7", Recurrence::cron("0 7 * * *", "UTC").unwrap(), &call);
+    let schedules = t.client().schedules();
+    schedules.set(daily(daily_digest::enqueue(7)).unwrap()).await.unwrap();
+    let waiting = digest::enqueue(7, 1).await.unwrap();
+
+    HAS_UPGRADED.store(true, Ordering::Relaxed);
+    for refused in [
+        digest::enqueue(7, 2).queue(PAID_PLAN).await.unwrap_err().to_string(),
+        summarize::enqueue(7).unique("7").queue(PAID_PLAN).await.unwrap_err().to_string(),
+        daily(daily_digest::enqueue(7).queue(PAID_PLAN)).unwrap_err().to_string(),
+    ] {
+        assert!(refused.contains("enqueue its work in the other queue"), "{refused}");
+    }
+    assert_eq!(digest::enqueue(7, 2).await.unwrap().id(), waiting.id());
+    schedules.set(daily(daily_digest::enqueue(7)).unwrap()).await.unwrap();
+    assert_eq!(schedules.list().await.unwrap().len(), 1);
+
+    t.drain().await.assert_ran::<digest>(1).assert_ran::<summarize>(1);
+    assert_eq!(t.client().queue(PAID_PLAN.name).stats().await.unwrap().succeeded, 1);
 }
 
 #[dtq::test]

@@ -80,10 +80,15 @@ async fn equal_keys_in_one_step_share_the_result(w: &World) {
     worker.stop().await;
 }
 
+#[dtq::task(queue = "unserved")]
+async fn step_unserved(text: String) -> String {
+    text
+}
+
 #[dtq::task]
 async fn flow_keyed_note(flow: &Flow, text: String, merges: bool) -> Result<String, TaskError> {
     let mode = if merges { UniqueMode::Latest } else { UniqueMode::UntilFinished };
-    Ok(flow.run(step_note::enqueue(text).queue("unread").unique("page").unique_mode(mode)).await?)
+    Ok(flow.run(step_unserved::enqueue(text).unique("page").unique_mode(mode)).await?)
 }
 
 async fn a_step_never_gets_the_result_for_other_arguments(w: &World) {
@@ -91,14 +96,14 @@ async fn a_step_never_gets_the_result_for_other_arguments(w: &World) {
     let worker = fixture.worker().await;
     let start = |text: &str, merges| flow_keyed_note::enqueue(text.into(), merges).on(&fixture.client);
     let first = start("first", false).await.unwrap();
-    waits_for(&first, "step_note").await;
+    waits_for(&first, "step_unserved").await;
 
     let other = dead_letter(&fixture, &start("second", false).await.unwrap()).await;
     assert!(other.contains("has the same key but other arguments"), "{other}");
     let merging = dead_letter(&fixture, &start("second", true).await.unwrap()).await;
     assert!(merging.contains("enqueue it with `flow.enqueue(..)`"), "{merging}");
 
-    let merging = step_note::enqueue("third".into()).queue("unread").unique("page").on(&fixture.client);
+    let merging = step_unserved::enqueue("third".into()).unique("page").on(&fixture.client);
     assert!(!merging.await.unwrap().is_duplicate(), "no call is merged into a step");
     worker.stop().await;
 }

@@ -178,7 +178,7 @@ impl Prepared<'_> {
         }
     }
 
-    /// Returns true if an option of the call contradicts the order, the limits or the `ttl` of its task.
+    /// Returns true if an option of the call contradicts those of its task.
     fn has_refused_option(&self) -> bool {
         let Definition { function, def, .. } = self.definition;
         let is_ordered = function.ordered().is_some();
@@ -192,7 +192,9 @@ impl Prepared<'_> {
         self.options.iter().any(|option| match *option {
             CallOption::Delay(delay) => is_ordered || ttl.is_some_and(|ttl| delay >= ttl),
             CallOption::At(_) => is_ordered,
-            CallOption::With(TaskOption::InQueue(queue)) => (is_ordered || has_limits) && queue != function.queue(),
+            CallOption::With(TaskOption::InQueue(queue)) => {
+                (is_ordered || has_limits || function.unique().is_some()) && queue != function.queue()
+            }
             CallOption::With(TaskOption::Priority(level)) => is_ordered && level != def.priority,
             CallOption::With(TaskOption::NoDeadLetter) => function.ordered() == Some(true),
             _ => false,

@@ -69,18 +69,20 @@ async fn a_task_has_the_same_options_as_after_a_plain_enqueue(w: &World) {
     let f = Fixture::new(w).await;
     let client = f.client.with_meta("tenant", "7").with_enqueue_hook(|task, metadata| metadata.insert("hook", task));
     let due = w.now().plus(HOUR);
-    let call = |queue: &str| {
-        let call =
-            charge::enqueue(17).queue(queue).priority(2).timeout(HOUR).retention(99 * HOUR).dead_letter(false).at(due);
-        call.unique("u").unique_mode(UniqueMode::Period(HOUR)).meta("request", "f3a9").on(&client)
+    let call = |client: &Client| {
+        let call = charge::enqueue(17).priority(2).timeout(HOUR).retention(99 * HOUR).dead_letter(false).at(due);
+        call.unique("u").unique_mode(UniqueMode::Period(HOUR)).meta("request", "f3a9").on(client)
     };
-    let plain = w.record(call("plain").await.unwrap().id()).await;
     let mut tx = f.db.begin().await;
-    call("relayed").via_outbox(&mut tx).await.unwrap();
+    call(&client).via_outbox(&mut tx).await.unwrap();
     tx.commit().await.unwrap();
     f.relay().await;
+    let relayed = charge::by_key("order-17").on(&client).record().await.unwrap().unwrap();
 
-    let relayed = charge::by_key("order-17").queue("relayed").on(&client).record().await.unwrap().unwrap();
+    // A purge releases the keys.
+    client.queue("high").tasks().purge_backlog("").await.unwrap();
+    let plain = w.record(call(&client).await.unwrap().id()).await;
+    assert_ne!(plain.id, relayed.id);
     let options = |record: Record| {
         let Record { status, priority, policy, payload, metadata, due_at, idempotency_key, unique_key, .. } = record;
         (status, priority, policy, payload, metadata, due_at, idempotency_key, unique_key)
@@ -88,10 +90,13 @@ async fn a_task_has_the_same_options_as_after_a_plain_enqueue(w: &World) {
     assert_eq!(options(relayed), options(plain));
 }
 
+#[dtq::task(queue = "stored", unique = "{page}")]
+async fn refresh_later(_page: u32) {}
+
 async fn keys_apply_when_the_row_is_relayed(w: &World) {
     let f = Fixture::new(w).await;
-    let debounced = || refresh::enqueue(1).queue("stored").unique_mode(UniqueMode::debounce_at_most(HOUR, 2 * HOUR));
-    for call in [debounced(), debounced(), refresh::enqueue(2).queue("stored"), refresh::enqueue(2).queue("stored")] {
+    let debounced = || refresh_later::enqueue(1).unique_mode(UniqueMode::debounce_at_most(HOUR, 2 * HOUR));
+    for call in [debounced(), debounced(), refresh_later::enqueue(2), refresh_later::enqueue(2)] {
         f.commit(call).await;
     }
     let idempotent = |number| numbered::enqueue(3, number).idempotency_key(Idempotency::new("i").keep(HOUR));
@@ -102,7 +107,7 @@ async fn keys_apply_when_the_row_is_relayed(w: &World) {
 
     f.relay().await;
     assert_eq!(f.numbers().await, [(3, 1), (4, 1)]);
-    assert_eq!(f.records::<refresh>().await.len(), 2);
+    assert_eq!(f.records::<refresh_later>().await.len(), 2);
     assert_eq!((w.stats_of("stored").await.delayed, f.db.errors().await), (1, vec![]));
 }
 

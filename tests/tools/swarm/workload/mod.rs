@@ -193,6 +193,8 @@ impl Run {
                 caller.submit(&format!("{key}/2"), || debounced::enqueue(key.clone(), 2)).await?;
             }
             Feature::UniqueKeys => {
+                // A unique key stays in its task's queue.
+                let task = || simple::enqueue(key.clone(), millis);
                 caller
                     .enqueue(&key, || {
                         task()

@@ -49,6 +49,14 @@ impl Overrides {
                  leave out this option, or set a priority instead",
             ));
         }
+        let has_unique_key = task.has_unique_key || self.keys.unique.is_some();
+        if has_unique_key && queue.as_str() != task.queue && !task.is_unknown {
+            return Err(invalid(
+                "queue",
+                "a unique key exists in only one queue: leave out this option, and let the task enqueue its work in \
+                 the other queue",
+            ));
+        }
         if task.ordered.is_some() && priority.level() != task.priority {
             return Err(invalid(
                 "priority",
@@ -67,7 +75,7 @@ impl Overrides {
         if self.timeout == Some(Limit::AtMost(Duration::ZERO)) {
             return Err(invalid("timeout", "it must be longer than zero"));
         }
-        if self.unique_mode.is_some() && self.keys.unique.is_none() && !task.has_unique_key {
+        if self.unique_mode.is_some() && !has_unique_key {
             return Err(invalid("unique", "the call has a mode but no unique key: set a key"));
         }
         if task.policy.workflow

@@ -83,11 +83,16 @@ impl NewSchedule {
     ///
     /// # Errors
     /// Returns [`ScheduleError::Name`] if the name is invalid. Returns [`ScheduleError::Enqueue`] if the call cannot be
-    /// encoded, is `ordered`, or has a delay, a key or a secret.
+    /// encoded, is `ordered`, or has another queue, a delay, a key or a secret.
     pub fn new<T: Task>(name: &str, recurrence: Recurrence, call: &Call<T>) -> Result<Self, ScheduleError> {
         let encode: &dyn Fn() -> _ = &|| call.new_task(usize::MAX);
         // No key is needed, because a task with a secret is rejected.
         let task = KEY_RING.sync_scope(KeyRing::empty(), encode)?;
+        if task.queue.as_str() != T::DEF.queue {
+            let rule = "the same name in another queue would be a second schedule: leave out this option, and let the \
+                        task enqueue its work in the other queue";
+            return Err(EnqueueError::Invalid { task: task.task, option: "queue", rule }.into());
+        }
         Self::from_task(name, recurrence, task)
     }
 

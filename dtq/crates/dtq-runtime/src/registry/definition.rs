@@ -206,6 +206,7 @@ impl Definition {
             // False for a stored definition, because this hint is only for the time before the task's first worker
             // starts.
             announces_limits: self.signature.as_ref().is_some_and(|own| own.def.defaults().announces_limits),
+            is_unknown: self.is_unknown,
             has_unique_key: self.unique.is_some(),
             // The caller chooses the stored name, so a deployment does not move its keys to another one.
             has_aliases: false,

@@ -299,6 +299,7 @@ impl TaskDef {
             // Group limits need no hint, because a task with a group goes to its lane anyway. The worker enforces the
             // limit of batches.
             announces_limits: self.concurrency.is_some() || self.rate.is_some(),
+            is_unknown: false,
             has_unique_key: self.unique.is_some(),
             has_aliases: !self.aliases.is_empty(),
             on_failure: self.failure_handler(),
@@ -336,6 +337,8 @@ pub(crate) struct Defaults<'a> {
     /// True if a call tells the store that its name has a concurrency limit or a rate, which no worker may have
     /// declared yet. This hint, `NewTask::is_limited`, lets the store park the task at once.
     pub(crate) announces_limits: bool,
+    /// True if nothing defines the task, so that its queue is a guess.
+    pub(crate) is_unknown: bool,
     pub(crate) has_unique_key: bool,
     /// True if the call cannot have a key, because an equal call may be stored under another name.
     pub(crate) has_aliases: bool,
