@@ -256,6 +256,11 @@ impl Task {
         } else {
             TokenStream::new()
         };
+        let workflow = if params::is_workflow(&self.params) || self.function.body.is_none() {
+            quote!(#inherited_attributes impl #private::WorkflowTask for #ident {})
+        } else {
+            TokenStream::new()
+        };
 
         quote! {
             #docs #inherited_attributes #(#deprecated)*
@@ -271,7 +276,7 @@ impl Task {
                 #keys
                 #stored
             }
-            #step
+            #step #workflow
             #failure_handling
             #implementation
         }

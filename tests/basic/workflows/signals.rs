@@ -189,6 +189,20 @@ async fn flow_reader(flow: &Flow) {
     }
 }
 
+async fn an_ordinary_task_refuses_signals(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let task = step_note::enqueue("later".into()).delay(HOUR).on(&fixture.client).await.unwrap();
+    assert!(matches!(task.clone().signal(GO, ()).await, Err(SignalError::NotAWorkflow { .. })));
+
+    let worker = fixture.worker().await;
+    eventually("its definition", async || w.store().definitions(Some("step_note")).await.unwrap().pop_first()).await;
+    assert!(matches!(fixture.client.signal(task.id(), GO, ()).await, Err(SignalError::NotAWorkflow { .. })));
+    // This caller does not know that it enqueues a workflow.
+    let workflow = w.enqueue(dtq_tests::task("flow_approval").payload("{}").delay(HOUR)).await;
+    fixture.client.signal(&workflow, GO, ()).await.unwrap();
+    worker.stop().await;
+}
+
 async fn signals_are_bounded_and_errors_say_why(w: &World) {
     let fixture = WorkerFixture::new(w);
     let handle = flow_reader::enqueue().on(&fixture.client).await.unwrap();
@@ -300,6 +314,7 @@ on_all_stores! {
     wrong_ways_to_continue_are_errors,
     unread_signals_survive_continue_as_new,
     a_dead_letter_keeps_signals_for_its_requeue,
+    an_ordinary_task_refuses_signals,
     signals_are_bounded_and_errors_say_why,
 }
 

@@ -89,7 +89,12 @@ impl Driver<'_> {
         }
     }
 
-    async fn request_as<T: Task>(&self, effect: Effect, to: &Addressee, transaction: &Transaction) -> Checked<bool> {
+    async fn request_as<T: dtq::WorkflowTask>(
+        &self,
+        effect: Effect,
+        to: &Addressee,
+        transaction: &Transaction,
+    ) -> Checked<bool> {
         let queue = to.id.queue().as_str();
         let by_id = self.client.handle::<String>(to.id.clone());
         let by_key = KeyLookup::<T>::new(to.call.key.to_string()).queue(queue).on(self.client);

@@ -157,6 +157,20 @@ async fn signals_reach_workflows_by_id_key_and_group() -> anyhow::Result<()> {
     Ok(())
 }
 
+#[tokio::test]
+async fn an_ordinary_task_refuses_signals() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    let stored = echo::enqueue(1).await?;
+    let mut tx = f.begin().await;
+    let requested = echo::enqueue(2).in_transaction(&mut tx).await?;
+    let by_id = |task: &dtq::Handle<u32>| f.client().signal(task.id(), PAID, 1);
+    for signal in [requested.signal(PAID, 1), by_id(&requested), by_id(&stored)] {
+        let refused = signal.in_transaction(&mut tx).await;
+        assert!(matches!(refused, Err(SignalError::NotAWorkflow { .. })), "{refused:?}");
+    }
+    Ok(tx.commit().await?)
+}
+
 #[dtq::task(unique)]
 async fn till(flow: &dtq::Flow) -> u32 {
     flow.signal(PAID).await

@@ -110,6 +110,7 @@ async fn bad_input_raises_an_error_with_a_remedy() {
         ("cancel('7')", "not a task id"),
         ("cancel(task => 'echo', group_name => NULL)", "none may be NULL"),
         ("signal('paid', task => 'echo', key => 'k')", "not a workflow"),
+        (r#"signal('paid', id => enqueue('echo', '{"n": 1}'))"#, "not a workflow"),
         ("signal('paid', task => 'order', key => 'k')", "never existed"),
         (
             r#"signal('paid', id => id) FROM enqueue('order', '{"id": 1}') AS id, generate_series(0, 1000)"#,

@@ -29,7 +29,7 @@ pub use crate::task::arguments::{Argument, Fallback, Fields, Movable, Payload};
 #[cfg(feature = "linkme")]
 pub use crate::task::config::CONFIGS;
 pub use crate::task::config::{Config, ConfigFunction};
-pub use crate::task::definition::{BatchOptions, StepTask, Task, TaskDef};
+pub use crate::task::definition::{BatchOptions, StepTask, Task, TaskDef, WorkflowTask};
 pub use crate::task::failed_task::{FailedTask, HandlesFailure, on_failure_conflict};
 pub use crate::task::generated::*;
 pub use crate::task::implementation::{Declaration, Implementation, ResultOf, argument, implementation_conflict};

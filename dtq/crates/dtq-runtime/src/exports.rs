@@ -32,7 +32,7 @@ pub use crate::subscriber::{
     AckError, Fields, FromJson, FromMessage, Json, Message, Outcome, Subscriber, SubscriberError, SubscriberOutput,
 };
 pub use crate::task::config::{Config, QueueConfig, TaskConfig};
-pub use crate::task::definition::{BatchOptions, StepTask, Task, TaskDef};
+pub use crate::task::definition::{BatchOptions, StepTask, Task, TaskDef, WorkflowTask};
 pub use crate::task::failed_task::FailedTask;
 pub use crate::task::implementation::Implementation;
 pub use crate::task::outcome::{AttemptOutcome, NoError, Storable, Suspended, TaskOutput, TaskReturn};

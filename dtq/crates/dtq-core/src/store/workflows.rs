@@ -345,4 +345,7 @@ pub enum SignalOutcome {
     TooMany,
     /// No such task.
     NotFound,
+    /// The stored definition of the task is not that of a workflow. The store checks this only in a transaction, where
+    /// the client cannot.
+    NotAWorkflow,
 }

@@ -7,15 +7,6 @@ use dtq_runtime::registry::definition::Definition;
 use dtq_runtime::workflow::{Signal, SignalError};
 use serde_json::value::RawValue;
 
-/// Why a signal was not sent.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum SendError {
-    #[error("{0} is not a workflow, so it cannot receive signals")]
-    NotAWorkflow(String),
-    #[error(transparent)]
-    NotSent(#[from] SignalError),
-}
-
 /// Parses the value of a signal that a person has typed. `example` is how they must type a string.
 pub(crate) fn parse_value(text: &str, example: &str) -> Result<Box<RawValue>, String> {
     serde_json::from_str(text)
@@ -29,14 +20,14 @@ pub(crate) async fn send(
     task: &Record,
     name: &str,
     value: Option<&RawValue>,
-) -> Result<(), SendError> {
-    let definition = Definition::find(client, registry, &task.task).await.map_err(SignalError::Store)?;
+) -> Result<(), SignalError> {
+    let definition = Definition::find(client, registry, &task.task).await?;
     if definition.is_workflow() == Some(false) {
-        return Err(SendError::NotAWorkflow(task.task.clone()));
+        return Err(SignalError::not_a_workflow(task.id.clone()));
     }
     if let Some(value) = value {
         stored_secrets::reject(value.get().as_bytes())
             .map_err(|detail| SignalError::invalid(name.to_owned(), detail))?;
     }
-    Ok(client.signal(&task.id, Signal::dynamic(name), value).await?)
+    client.signal(&task.id, Signal::dynamic(name), value).await
 }

@@ -13,7 +13,6 @@ use dtq_runtime::workflow::SignalError;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::common::signals::SendError;
 use crate::web::submission::{StoreFailure, SubmitError};
 
 /// When a client should repeat a request that may succeed later, in seconds.
@@ -313,14 +312,14 @@ impl From<SubmitError> for HttpError {
     }
 }
 
-impl From<SendError> for HttpError {
-    fn from(error: SendError) -> Self {
+impl From<SignalError> for HttpError {
+    fn from(error: SignalError) -> Self {
         let detail = error.to_string();
-        let SendError::NotSent(error) = error else { return Self::conflict(detail) };
         match error {
             SignalError::Finished { status, .. } => {
                 Self::conflict(detail).with(|problem| problem.task_status = Some(status))
             }
+            SignalError::NotAWorkflow { .. } => Self::conflict(detail),
             SignalError::NotFound { .. } => Self::task_not_found(),
             SignalError::TooManyUnread { .. } => Self::new(StatusCode::TOO_MANY_REQUESTS, detail).with(|problem| {
                 problem.retry_after_ms = Some(RETRY_AFTER * 1000);

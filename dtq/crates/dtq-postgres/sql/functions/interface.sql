@@ -258,8 +258,9 @@ BEGIN
     END LOOP;
     IF _refusal IS NOT NULL THEN
         RAISE object_not_in_prerequisite_state
-        USING MESSAGE = format('%sthe workflow %L ', _prefix, coalesce(id, key, group_name)) || CASE _refusal
+        USING MESSAGE = format('%sthe task %L ', _prefix, coalesce(id, key, group_name)) || CASE _refusal
             WHEN '"not_found"' THEN 'never existed, or its retention period has ended'
+            WHEN '"not_a_workflow"' THEN 'is not a workflow, so it receives no signals'
             WHEN '"too_many"' THEN format('has %s unread signals; check that it is running, and that it waits for them',
                                           max_unread_signals())
             ELSE CASE WHEN (_refusal ->> 'finished')::status > 'running'

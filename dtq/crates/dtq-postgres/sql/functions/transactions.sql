@@ -91,7 +91,8 @@ CREATE FUNCTION refusal_of_signal(_signal requests) RETURNS jsonb LANGUAGE plpgs
 DECLARE
     _pending bigint := 0;
     _task @schema@.tasks;
-    _requested pg_catalog.text;
+    _requested @schema@.requests;
+    _refusal pg_catalog.jsonb;
 BEGIN
     IF current_setting('transaction_isolation') <> 'serializable' THEN
         _pending := count(DISTINCT number)
@@ -108,23 +109,25 @@ BEGIN
     FOR _pass IN 1..2 LOOP
         SELECT task.* INTO _task
         FROM unnest(named_targets((queue_named(_signal.queue)).id, _signal)) AS own, task_with_id(own) AS task;
-        IF accepts_signals(_task) THEN
-            RETURN jsonb_build_object('signal', 'too_many', 'id', _task.public_id)
-            WHERE has_too_many_signals(_task.id, _pending);
-        END IF;
-        EXIT WHEN _pass = 2;
-        SELECT task INTO _requested FROM requests_mentioning(_signal.queue, coalesce(_signal.task, _signal.unique_key))
+        EXIT WHEN accepts_signals(_task) OR _pass = 2;
+        SELECT * INTO _requested FROM requests_mentioning(_signal.queue, coalesce(_signal.task, _signal.unique_key))
         WHERE kind = 'enqueue'
           AND (task = _signal.task
                OR _signal.unique_key IN (idempotency_key, unique_key) AND body ->> 'name' = ANY (_signal.names));
-        IF FOUND THEN
-            RETURN jsonb_build_object('signal', 'too_many', 'id', _requested)
-            WHERE has_too_many_signals(id_of(_requested), _pending);
-        END IF;
+        EXIT WHEN FOUND;
     END LOOP;
-    RETURN CASE WHEN _task.id IS NULL THEN '{"signal": "not_found"}'
-                ELSE jsonb_build_object('signal', jsonb_build_object('finished', _task.status), 'id', _task.public_id)
-           END;
+
+    _refusal := CASE
+        WHEN _requested.task IS NULL AND _task.id IS NULL THEN '"not_found"'
+        WHEN _requested.task IS NULL AND accepts_signals(_task) IS NOT TRUE THEN
+            jsonb_build_object('finished', _task.status)
+        -- The caller may not have known that the task is a workflow.
+        WHEN NOT coalesce((_requested.body -> 'workflow')::boolean, _task.workflow) AND EXISTS (
+            SELECT FROM definitions WHERE name = coalesce(_requested.body ->> 'name', _task.name)
+                                      AND definition::jsonb -> 'workflow' = 'false') THEN '"not_a_workflow"'
+        WHEN has_too_many_signals(coalesce(id_of(_requested.task), _task.id), _pending) THEN '"too_many"' END;
+    RETURN jsonb_build_object('signal', _refusal, 'id', coalesce(_requested.task, _task.public_id))
+    WHERE _refusal IS NOT NULL;
 END $$;
 
 -- Records a cancellation, a change or a signal. Returns NULL, or why a task that it names cannot take it.

@@ -399,7 +399,7 @@ impl<T: Task> Future for Call<T> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<Self::Output> {
         let Self { args, options, request } = self.get_mut();
-        options.poll(OneOrMany::One(args), request, cx).map(into_handle)
+        options.poll(OneOrMany::One(args), request, cx).map(into_handle).map_ok(|handle| handle.of_call(options.def))
     }
 }
 

@@ -18,6 +18,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use super::{ActionCall, Client, ResultError, Watch, deadlock};
+use crate::task::definition::TaskDef;
 
 /// A handle to an enqueued task whose result type is `T`.
 ///
@@ -54,12 +55,14 @@ pub struct Handle<T> {
     id: TaskId,
     created: bool,
     other_arguments: bool,
+    /// True if its call has shown that the task is no workflow.
+    pub(crate) is_plain_task: bool,
     result: PhantomData<fn() -> T>,
 }
 
 impl<T> Handle<T> {
     pub(super) fn new(client: Client, id: TaskId) -> Self {
-        Self { client, id, created: false, other_arguments: false, result: PhantomData }
+        Self { client, id, created: false, other_arguments: false, is_plain_task: false, result: PhantomData }
     }
 
     /// Returns a handle to the task that a call has created.
@@ -77,8 +80,12 @@ impl<T> Handle<T> {
 
     /// Changes the result type.
     pub(crate) fn of<U>(self) -> Handle<U> {
-        let Self { client, id, created, other_arguments, .. } = self;
-        Handle { client, id, created, other_arguments, result: PhantomData }
+        let Self { client, id, created, other_arguments, is_plain_task, .. } = self;
+        Handle { client, id, created, other_arguments, is_plain_task, result: PhantomData }
+    }
+
+    pub(crate) fn of_call(self, def: &TaskDef) -> Self {
+        Self { is_plain_task: !def.workflow && !def.is_declaration, ..self }
     }
 
     /// Returns the task's id.
@@ -374,6 +381,7 @@ impl<T> Clone for Handle<T> {
             client: client.clone(),
             id: id.clone(),
             created: *created,
+            is_plain_task: self.is_plain_task,
             other_arguments: *other_arguments,
             result: PhantomData,
         }

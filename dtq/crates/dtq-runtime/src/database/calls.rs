@@ -35,7 +35,7 @@ impl<T: Task> Call<T> {
         self,
         transaction: impl Transaction<M> + 'a,
     ) -> BoxFuture<'a, Result<Handle<T::Output>, EnqueueError>> {
-        Box::pin(run(transaction, |connection| enqueue(connection, self.prepared()?)).map_ok(only_handle))
+        Box::pin(run(transaction, |connection| enqueue(connection, self.prepared()?)).map_ok(only_handle::<T>))
     }
 
     /// Like [`Call::in_transaction`], for a synchronous driver.
@@ -46,7 +46,7 @@ impl<T: Task> Call<T> {
         self,
         transaction: impl BlockingTransaction<M>,
     ) -> Result<Handle<T::Output>, EnqueueError> {
-        run_blocking(transaction, |connection| enqueue(connection, self.prepared()?)).map(only_handle)
+        run_blocking(transaction, |connection| enqueue(connection, self.prepared()?)).map(only_handle::<T>)
     }
 }
 
@@ -108,8 +108,8 @@ fn enqueue(
     )
 }
 
-fn only_handle<T>(mut handles: Vec<Handle<()>>) -> Handle<T> {
-    handles.remove(0).of()
+fn only_handle<T: Task>(mut handles: Vec<Handle<()>>) -> Handle<T::Output> {
+    handles.remove(0).of_call(&T::DEF).of()
 }
 
 fn all_handles<T>(handles: Vec<Handle<()>>) -> Vec<Handle<T>> {

@@ -91,6 +91,15 @@ pub trait Task: Sized + 'static {
 )]
 pub trait StepTask: Task {}
 
+/// A task that can receive [signals](crate::Signal). `#[dtq::task]` implements it for a [workflow](crate::Flow), and
+/// for a declaration, whose implementation may be one.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a workflow, so it cannot receive signals",
+    label = "not a workflow",
+    note = "a workflow takes `flow: &Flow`, and waits for a signal with `flow.signal(..)`"
+)]
+pub trait WorkflowTask: Task {}
+
 /// How the tasks of a batch are collected.
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]

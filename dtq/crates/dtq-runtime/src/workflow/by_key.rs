@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 
 use super::signals::{Recipient, Signal, SignalCall};
 use crate::client::{ActionCall, KeyLookup, ResultError};
-use crate::task::definition::Task;
+use crate::task::definition::{Task, WorkflowTask};
 
 impl<T: Task> KeyLookup<T> {
     /// Sends a signal to the workflow with this key. See [`Client::signal`](crate::Client::signal). If a unique
@@ -18,7 +18,10 @@ impl<T: Task> KeyLookup<T> {
     /// # Errors
     /// Awaiting the call returns [`SignalError::NotFound`](crate::SignalError::NotFound) if no task has the key, and
     /// otherwise the errors of [`Client::signal`](crate::Client::signal).
-    pub fn signal<V: Serialize>(self, signal: Signal<V>, value: V) -> SignalCall<V> {
+    pub fn signal<V: Serialize>(self, signal: Signal<V>, value: V) -> SignalCall<V>
+    where
+        T: WorkflowTask,
+    {
         SignalCall::new(Recipient::Key(self.query().clone()), signal, value)
     }
 

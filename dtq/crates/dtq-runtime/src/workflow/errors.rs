@@ -52,6 +52,15 @@ pub enum SignalError {
         /// The id of the workflow, or its name and key.
         workflow: String,
     },
+    /// The task is not a workflow.
+    #[error(
+        "the signal was not sent: task {id} is not a workflow; only a function that takes `&Flow` receives signals"
+    )]
+    #[non_exhaustive]
+    NotAWorkflow {
+        /// The task.
+        id: TaskId,
+    },
     /// The workflow has 1,000 unread signals.
     #[error(
         "the signal was not sent: workflow {id} has {MAX_UNREAD_SIGNALS} unread signals; check that it is running and \
@@ -88,6 +97,12 @@ impl SignalError {
     #[doc(hidden)]
     pub fn invalid(name: String, detail: String) -> Self {
         Self::Invalid { name, detail }
+    }
+
+    /// Creates [`SignalError::NotAWorkflow`].
+    #[doc(hidden)]
+    pub fn not_a_workflow(id: TaskId) -> Self {
+        Self::NotAWorkflow { id }
     }
 }
 

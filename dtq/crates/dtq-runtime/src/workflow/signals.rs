@@ -18,6 +18,7 @@ use serde_json::value::RawValue;
 
 use super::errors::SignalError;
 use crate::client::action_call::{Place, Targets};
+use crate::client::current_options::CurrentOptions;
 use crate::client::{Client, Encoder, Handle, KeyQuery};
 
 const MAX_NAME: usize = 256;
@@ -137,6 +138,8 @@ pub struct SignalCall<T> {
     recipient: Recipient,
     name: String,
     value: T,
+    /// Set if the recipient is known to be no workflow.
+    refusal: Option<SignalError>,
     /// The request in flight.
     request: Option<BoxFuture<'static, Result<(), SignalError>>>,
 }
@@ -150,11 +153,14 @@ pub(crate) struct EncodedSignal {
 
 impl<T: Serialize> SignalCall<T> {
     pub(crate) fn new(recipient: Recipient, signal: Signal<T>, value: T) -> Self {
-        Self { recipient, name: signal.name.into_owned(), value, request: None }
+        Self { recipient, name: signal.name.into_owned(), value, refusal: None, request: None }
     }
 
     /// Checks and encodes the signal. Opens no store.
     pub(crate) fn encoded(&self) -> Result<EncodedSignal, SignalError> {
+        if let Some(refusal) = &self.refusal {
+            return Err(refusal.clone());
+        }
         let value = Encoder::of(self.recipient.targets().place.client.as_ref())
             .and_then(|encoder| encoder.with_secrets(|| encode(&self.name, &self.value)));
         let value = value.map_err(|detail| SignalError::Invalid { name: self.name.clone(), detail })?;
@@ -212,6 +218,9 @@ impl EncodedSignal {
     }
 
     async fn send_to(&self, client: &Client, id: &TaskId) -> Result<(), SignalError> {
+        if is_plain_task(client, id).await? {
+            return Err(SignalError::NotAWorkflow { id: id.clone() });
+        }
         let request = SignalRequest {
             workflow: id.clone(),
             id: unique_id().simple().to_string(),
@@ -222,10 +231,17 @@ impl EncodedSignal {
     }
 }
 
+/// Returns true if a task is known to be no workflow. Its caller may not have known, so its record cannot prove that.
+async fn is_plain_task(client: &Client, id: &TaskId) -> Result<bool, StoreError> {
+    let Some(task) = client.get(id).await?.filter(|task| !task.policy.workflow) else { return Ok(false) };
+    Ok(CurrentOptions::stored(&**client.store(), &task.task).await?.is_some_and(|current| !current.policy.workflow))
+}
+
 pub(crate) fn signal_result(outcome: SignalOutcome, id: TaskId) -> Result<(), SignalError> {
     match outcome {
         SignalOutcome::Stored => Ok(()),
         SignalOutcome::Finished(status) => Err(SignalError::Finished { id, status }),
+        SignalOutcome::NotAWorkflow => Err(SignalError::NotAWorkflow { id }),
         SignalOutcome::TooMany => Err(SignalError::TooManyUnread { id }),
         SignalOutcome::NotFound => Err(SignalError::NotFound { workflow: id.to_string() }),
     }
@@ -240,6 +256,7 @@ impl Client {
     /// Awaiting the call returns:
     ///
     /// - [`SignalError::Finished`] or [`SignalError::NotFound`] if the workflow has ended or is unknown.
+    /// - [`SignalError::NotAWorkflow`] if its workers define the task as an ordinary one.
     /// - [`SignalError::TooManyUnread`] if the workflow has 1,000 unread signals.
     /// - [`SignalError::Invalid`] if the name is invalid, or the value cannot be encoded in 64 KiB of JSON.
     /// - [`SignalError::Store`] if the store fails.
@@ -264,7 +281,8 @@ impl Client {
 impl<R> Handle<R> {
     /// Sends a signal to this workflow. See [`Client::signal`].
     pub fn signal<T: Serialize>(&self, signal: Signal<T>, value: T) -> SignalCall<T> {
-        self.client().signal(self.id(), signal, value)
+        let refusal = self.is_plain_task.then(|| SignalError::NotAWorkflow { id: self.id().clone() });
+        SignalCall { refusal, ..self.client().signal(self.id(), signal, value) }
     }
 
     /// Cancels this workflow without compensation. See [`Client::force_cancel`].

@@ -10,7 +10,7 @@ use super::actions::Selection;
 use crate::cli::error::{CliError, CliResult};
 use crate::cli::output::note;
 use crate::cli::session::Session;
-use crate::common::signals::{self, SendError};
+use crate::common::signals;
 
 /// Commands for signals.
 #[derive(Debug, Subcommand)]
@@ -82,9 +82,8 @@ async fn send(session: &mut Session, id: &TaskId, name: &str, value: &RawValue) 
     };
     let sent = signals::send(&session.client, session.registry.as_ref(), &task, name, Some(value)).await;
     sent.map_err(|error| match error {
-        SendError::NotAWorkflow(_) => CliError::failure(format!("{id}: {error}")),
-        SendError::NotSent(SignalError::Invalid { .. }) => CliError::usage(error),
-        SendError::NotSent(_) => CliError::failure(error),
+        SignalError::Invalid { .. } => CliError::usage(error),
+        _ => CliError::failure(error),
     })?;
 
     session.out.line(&format!(
