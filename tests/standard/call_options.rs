@@ -118,9 +118,11 @@ async fn only_an_operator_may_lift_a_limit(w: &World) {
 #[dtq::task]
 async fn flow_with_options(_flow: &dtq::Flow) {}
 
-async fn a_call_cannot_limit_the_attempts_of_a_workflow(w: &World) {
+async fn a_workflow_refuses_the_options_of_steps(w: &World) {
     let call = || flow_with_options::enqueue().on(&w.client());
-    for (call, name) in [(call().max_attempts(1), "max_attempts"), (call().max_crashes(1), "max_crashes")] {
+    for (call, name) in
+        [(call().max_attempts(1), "max_attempts"), (call().max_crashes(1), "max_crashes"), (call().group("7"), "group")]
+    {
         let error = call.await.unwrap_err();
         assert!(matches!(error, dtq::EnqueueError::Invalid { option, .. } if option == name), "{error}");
     }
@@ -129,7 +131,7 @@ async fn a_call_cannot_limit_the_attempts_of_a_workflow(w: &World) {
 }
 
 on_all_stores! {
-    a_call_cannot_limit_the_attempts_of_a_workflow,
+    a_workflow_refuses_the_options_of_steps,
     only_an_operator_may_lift_a_limit,
     every_front_end_stores_the_same_task,
     no_option_is_ignored,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dtq::database::ActionError;
 use dtq::types::event::EventKind;
 use dtq::types::{Status, TaskId, TaskSummary, Timestamp};
-use dtq::{Handle, KeyLookup, SignalError, Task, TaskList};
+use dtq::{Handle, KeyLookup, SignalError, TaskList, WorkflowTask};
 
 use super::Driver;
 use super::operator::REASON;
@@ -89,7 +89,7 @@ impl Driver<'_> {
         }
     }
 
-    async fn request_as<T: dtq::WorkflowTask>(
+    async fn request_as<T: WorkflowTask>(
         &self,
         effect: Effect,
         to: &Addressee,
@@ -97,25 +97,29 @@ impl Driver<'_> {
     ) -> Checked<bool> {
         let queue = to.id.queue().as_str();
         let by_id = self.client.handle::<String>(to.id.clone());
-        let by_key = KeyLookup::<T>::new(to.call.key.to_string()).queue(queue).on(self.client);
+        let by_key = || KeyLookup::<T>::new(to.call.key.to_string()).queue(queue).on(self.client);
         let by_group = TaskList::<T>::new().group(to.call.group.to_string()).queue(queue).on(self.client);
         // These have the same methods, but no common trait.
         macro_rules! send {
             ($($call:tt)+) => {
                 match to.address {
                     Address::ById => by_id.$($call)+.in_transaction(transaction).await,
-                    Address::ByKey => by_key.$($call)+.in_transaction(transaction).await,
+                    Address::ByKey => by_key().$($call)+.in_transaction(transaction).await,
                     Address::ByGroup => by_group.$($call)+.in_transaction(transaction).await,
                 }
             };
         }
 
         let now = self.run.ledger().note(format!("requests {effect:?} {:?} for {}", to.address, to.id));
+        let notify = |number| match to.address {
+            Address::ByKey => by_key().signal(program::signal(number), now),
+            Address::ById | Address::ByGroup => by_id.signal(program::signal(number), now),
+        };
         let result = match effect {
             Effect::Withdraw => send!(cancel(REASON)),
             Effect::Adjust(amendment) => send!(change(amendment.changes(), REASON)),
             Effect::Notify(_) if !to.call.function.is_workflow() => return Ok(false),
-            Effect::Notify(number) => match send!(signal(program::signal(number), now)) {
+            Effect::Notify(number) => match notify(number).in_transaction(transaction).await {
                 Ok(()) => Ok(()),
                 Err(SignalError::Finished { .. } | SignalError::NotFound { .. }) => return Ok(false),
                 Err(error) => return Err(Violation::new(Promise::CommandsWork, error)),

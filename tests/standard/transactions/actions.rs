@@ -134,17 +134,17 @@ async fn changes_apply_in_order_and_a_conflict_is_reported() -> anyhow::Result<(
 }
 
 #[tokio::test]
-async fn signals_reach_workflows_by_id_key_and_group() -> anyhow::Result<()> {
+async fn signals_reach_workflows_by_id_and_key() -> anyhow::Result<()> {
     let f = Fixture::new().await;
     let waiting = order::enqueue(1).await?;
     let _ = f.drain().await;
     let mut tx = f.begin().await;
     let unknown = order::by_key("order-2").signal(PAID, 0).in_transaction(&mut tx).await;
     assert!(matches!(unknown, Err(SignalError::NotFound { .. })), "{unknown:?}");
-    let new = order::enqueue_many([2, 3]).group("7").in_transaction(&mut tx).await?;
+    let new = order::enqueue_many([2, 3]).in_transaction(&mut tx).await?;
     order::enqueue(1).in_transaction(&mut tx).await?.signal(PAID, 1).in_transaction(&mut tx).await?;
     order::by_key("order-2").signal(PAID, 2).in_transaction(&mut tx).await?;
-    order::tasks().group("7").signal(PAID, 3).in_transaction(&mut tx).await?;
+    new[1].signal(PAID, 3).in_transaction(&mut tx).await?;
     tx.commit().await?;
 
     f.drain().await.assert_all_succeeded();

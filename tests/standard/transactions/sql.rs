@@ -107,6 +107,7 @@ async fn bad_input_raises_an_error_with_a_remedy() {
         (r#"enqueue('resize', '{"scale": 1.5}')"#, "pass unique_key =>"),
         (r#"enqueue('log_in', '{"user": "", "password": ""}')"#, "is a secret"),
         (r#"enqueue('mail', '{"to": "a", "n": 1, "is_urgent": true}', delay => '2 h')"#, "would expire"),
+        (r#"enqueue('order', '{"id": 1}', group_name => '7')"#, "does not apply to a workflow"),
         ("cancel('7')", "not a task id"),
         ("cancel(task => 'echo', group_name => NULL)", "none may be NULL"),
         ("signal('paid', task => 'echo', key => 'k')", "not a workflow"),

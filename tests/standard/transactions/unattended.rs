@@ -77,7 +77,7 @@ async fn a_claim_respects_the_cancellation_of_a_call_that_is_not_merged_yet() ->
 #[tokio::test]
 async fn signals_that_are_not_applied_yet_count_as_unread() -> anyhow::Result<()> {
     let f = Fixture::new().await;
-    let workflow = order::enqueue(1).group("7").await?;
+    let workflow = order::enqueue(1).await?;
     workflow.signal(PAID, 1).await?;
     f.sql.run("UPDATE workflows SET signals = 999");
 
@@ -86,7 +86,7 @@ async fn signals_that_are_not_applied_yet_count_as_unread() -> anyhow::Result<()
     assert_has(workflow.signal(PAID, 1).in_transaction(&mut tx).await.unwrap_err(), "1000");
     tx.commit().await?;
     workflow.record().await?;
-    let to_group = order::tasks().group("7").signal(PAID, 1);
-    assert_has(to_group.in_transaction(&mut f.begin().await).await.unwrap_err(), "1000");
+    let by_key = order::by_key("order-1").signal(PAID, 1);
+    assert_has(by_key.in_transaction(&mut f.begin().await).await.unwrap_err(), "1000");
     Ok(())
 }

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use dtq::admin::TaskChanges;
-use dtq::prelude::*;
-use dtq::store::{HistoryCursor, Transition};
+use dtq::store::Transition;
 use dtq::types::Status;
 use dtq::{ActionOutcome, TaskList};
 use dtq_tests::{World, on_all_stores, task};
@@ -75,7 +74,6 @@ async fn actions_reach_exactly_the_listed_tasks(w: &World) {
     let ids = w.enqueue_new(listed.into_iter().chain(others).map(dtq_tests::TaskBuilder::build).collect()).await;
     let group = build_docs::tasks().group("7").on(&client);
 
-    group.signal(Signal::new("go"), ()).await.unwrap();
     assert_eq!(group.change(TaskChanges::new().priority(1), "").await.unwrap().done, 2);
     assert_eq!(
         build_docs::by_key("k").on(&client).change(TaskChanges::new().delay(HOUR), "").await.unwrap(),
@@ -84,8 +82,7 @@ async fn actions_reach_exactly_the_listed_tasks(w: &World) {
     assert_eq!(group.clone().status(Status::Delayed).cancel("").await.unwrap().done, 1);
     assert_eq!(group.cancel("").await.unwrap().done, 1);
     for (id, is_listed) in ids.iter().zip([true, true, false, false]) {
-        let signals = w.store().history(id, &HistoryCursor::default()).await.unwrap().signals;
-        assert_eq!((w.status(id).await == Status::Cancelled, signals == 1), (is_listed, is_listed));
+        assert_eq!(w.status(id).await == Status::Cancelled, is_listed);
     }
 }
 

@@ -187,9 +187,7 @@ impl Run {
         let accepted = match scenario {
             Scenario::FanOut(count) => self.begin(&key, scenario, || fan_out::enqueue(steps(), count)).await?,
             Scenario::Race => self.begin(&key, scenario, || race::enqueue(steps(), coin, review, deadline)).await?,
-            Scenario::Tally(_) => {
-                self.begin(&key, scenario, || tally::enqueue(steps(), Vec::new()).group(&key)).await?
-            }
+            Scenario::Tally(_) => self.begin(&key, scenario, || tally::enqueue(steps(), Vec::new())).await?,
             Scenario::Booking => self.begin(&key, scenario, || booking::enqueue(steps(), deadline / 2)).await?,
             Scenario::Compensation => self.begin(&key, scenario, || booking::enqueue(steps(), NEVER)).await?,
             Scenario::Repair => self.begin(&key, scenario, || repair::enqueue(steps(), true)).await?,
@@ -261,12 +259,11 @@ impl Run {
         eventually(async || send().await.inspect_err(|_| self.ledger.write(Event::SignalRepeated(id.clone())))).await
     }
 
-    /// Sends a number to a tally. On Postgres, it also finds the workflow by its key or by its group.
+    /// Sends a number to a tally. On Postgres, it also finds the workflow by its key.
     async fn count(&self, Accepted { key, id, .. }: &Accepted, number: Option<u32>) -> anyhow::Result<()> {
         let (client, queue) = (&self.client, id.queue().as_str());
-        let call = || match (self.plan.store, fastrand::u8(..3)) {
+        let call = || match (self.plan.store, fastrand::u8(..2)) {
             (Store::Postgres, 0) => KeyLookup::<tally>::new(key).queue(queue).on(client).signal(NUMBER, number),
-            (Store::Postgres, 1) => tally::tasks().group(key).queue(queue).on(client).signal(NUMBER, number),
             _ => client.signal(id, NUMBER, number),
         };
         self.signal(id, call).await

@@ -85,6 +85,8 @@ RETURN CASE
          AND (_call.priority <> (_definition -> 'priority')::int OR _call.ordering = 'merge'
               OR coalesce(_call.delay_ms, _call.due_at_ms) IS NOT NULL) THEN
         'its groups are ordered, so leave out priority, delay, due_at and unique_key'
+    WHEN _call.workflow AND _call.group_name IS NOT NULL THEN
+        'group_name does not apply to a workflow; give its steps a group instead'
     WHEN _call.due_at_ms IS NOT NULL AND _call.delay_ms IS NOT NULL THEN 'pass either delay or due_at'
     WHEN millis(_call.delay_ms) NOT BETWEEN '0' AND '366 days' THEN
         'the delay must be between 0 and 366 days; for other times, pass due_at'
@@ -180,7 +182,8 @@ DECLARE
 BEGIN
     PERFORM reject(CASE
         WHEN num_nonnulls(_id, _key, _group) <> 1 OR num_nonnulls(_id, _task) <> 1 THEN
-            'pass either id, or task with key or group_name; none may be NULL'
+            format('pass either id, or task with key%s; none may be NULL',
+                   CASE _kind WHEN 'cancel' THEN ' or group_name' END)
         WHEN _id !~ '^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,63}:[0-9]-[0-9]{1,18}-[0-9]{1,18}$' THEN
             format('%L is not a task id; ids look like default:5-1796025140123-7', left(_id, 100)) END);
     _request.kind := _kind;
@@ -239,7 +242,7 @@ END $$;
 -- The limits are those of signals.rs.
 CREATE FUNCTION signal(
     name text, value anycompatible DEFAULT 'null'::jsonb,
-    id text DEFAULT NULL, task text DEFAULT NULL, key text DEFAULT NULL, group_name text DEFAULT NULL
+    id text DEFAULT NULL, task text DEFAULT NULL, key text DEFAULT NULL
 ) RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET synchronous_commit = on
 @settings@
 AS $$
@@ -251,14 +254,14 @@ DECLARE
 BEGIN
     PERFORM reject(_prefix || CASE WHEN octet_length(name) BETWEEN 1 AND 256 THEN json_error(_value, 64 << 10)
                                    ELSE 'its name must be 1 to 256 bytes long' END);
-    FOR _request IN SELECT * FROM requests_for('signal', id, task, key, group_name) LOOP
+    FOR _request IN SELECT * FROM requests_for('signal', id, task, key, _group => NULL) LOOP
         _request.payload := convert_to(format('{"signal":{"name":%s,"value":%s}}', to_json(name), _value), 'UTF8');
         _refusal := submit_action(begin_request(_request.queue), _request) -> 'signal';
-        EXIT WHEN _refusal = '"too_many"' OR _refusal IS NULL AND group_name IS NULL;
+        EXIT WHEN _refusal = '"too_many"' OR _refusal IS NULL;
     END LOOP;
     IF _refusal IS NOT NULL THEN
         RAISE object_not_in_prerequisite_state
-        USING MESSAGE = format('%sthe task %L ', _prefix, coalesce(id, key, group_name)) || CASE _refusal
+        USING MESSAGE = format('%sthe task %L ', _prefix, coalesce(id, key)) || CASE _refusal
             WHEN '"not_found"' THEN 'never existed, or its retention period has ended'
             WHEN '"not_a_workflow"' THEN 'is not a workflow, so it receives no signals'
             WHEN '"too_many"' THEN format('has %s unread signals; check that it is running, and that it waits for them',

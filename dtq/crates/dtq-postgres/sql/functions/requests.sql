@@ -23,7 +23,7 @@ BEGIN
                    AND coalesce(position, 0) >= coalesce(_queue.min_change, 0) AND NOT is_set_aside(_queue, number));
 END $$;
 
-CREATE FUNCTION requests_mentioning(_queue text, _text text, _kinds_in_group text[] DEFAULT '{signal}')
+CREATE FUNCTION requests_mentioning(_queue text, _text text, _kinds_in_group text[] DEFAULT '{}')
 RETURNS SETOF requests LANGUAGE sql STABLE AS $$
     SELECT * FROM (
         SELECT * FROM requests WHERE task = _text
@@ -204,7 +204,7 @@ DECLARE
     _applied bigint := 0;
     _refused text[];
 BEGIN
-    IF _request.kind = 'signal' AND _ids = '{}' AND NOT _is_for_group THEN
+    IF _request.kind = 'signal' AND _ids = '{}' THEN
         -- The workflow has ended since the call, and has released its key.
         _ids := ARRAY(SELECT id FROM tasks WHERE id = (_request.body -> 'recipient')::bigint);
         PERFORM warn(format('workflow %s was deleted before a transaction committed its signal',
@@ -219,7 +219,7 @@ BEGIN
         IF _request.kind = 'complete' THEN
             PERFORM finish_if_completed(_task);
         ELSIF _request.kind = 'signal' THEN
-            IF NOT accepts_signals(_task) AND NOT _is_for_group THEN
+            IF NOT accepts_signals(_task) THEN
                 PERFORM warn(format('workflow %s ended before a transaction committed its signal, which stays unread',
                                     _task.public_id));
             END IF;

@@ -96,14 +96,8 @@ DECLARE
 BEGIN
     IF current_setting('transaction_isolation') <> 'serializable' THEN
         _pending := count(DISTINCT number)
-        FROM requests_mentioning(_signal.queue, coalesce(_signal.task, _signal.unique_key, _signal.group_name))
+        FROM requests_mentioning(_signal.queue, coalesce(_signal.task, _signal.unique_key))
         WHERE kind = 'signal' AND names IS NOT DISTINCT FROM _signal.names;
-    END IF;
-    IF _signal.group_name IS NOT NULL THEN
-        RETURN jsonb_build_object('signal', 'too_many', 'id', public_id) FROM tasks
-        WHERE queue = (queue_named(_signal.queue)).id AND has_group
-          AND finished_at IS NULL AND group_name = _signal.group_name
-          AND name = ANY (_signal.names) AND has_too_many_signals(id, _pending) LIMIT 1;
     END IF;
 
     FOR _pass IN 1..2 LOOP

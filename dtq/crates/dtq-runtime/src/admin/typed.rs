@@ -7,15 +7,12 @@ use std::ops::Deref;
 use dtq_core::internal::codec;
 use dtq_core::store::{ListOrder, SearchRange, StoreError, TaskSearch};
 use dtq_core::types::{Record, Status, TaskId};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{BulkError, BulkReport, TaskChanges, Tasks};
 use crate::client::action_call::{Place, Targets};
 use crate::client::{ActionCall, Client};
 use crate::task::definition::Task;
-use crate::workflow::signals::Recipient;
-use crate::workflow::{Signal, SignalCall};
 
 /// The stored tasks of one function, in the order of their [ids](TaskId), which is by enqueue time. The task's
 /// `tasks` function returns it.
@@ -142,12 +139,6 @@ impl<T: Task> TaskList<T> {
         ActionCall::change(self.targets(), changes, reason.into(), |reason| async move {
             list.untyped()?.change(changes, reason).await
         })
-    }
-
-    /// Sends a signal to each unfinished workflow, if there are any. See [`Client::signal`]. After an error, the
-    /// earlier workflows have received it.
-    pub fn signal<V: Serialize>(&self, signal: Signal<V>, value: V) -> SignalCall<V> {
-        SignalCall::new(Recipient::Each(self.place.clone(), self.search.clone()), signal, value)
     }
 
     fn targets(&self) -> Targets {

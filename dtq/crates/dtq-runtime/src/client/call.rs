@@ -274,6 +274,8 @@ macro_rules! option_methods {
         ///
         /// For example, put a large import in its own group so that it does not delay the tenant's other tasks. If
         /// the task has no `group` option, its groups have no limits.
+        ///
+        /// A call of a workflow is invalid with this option.
         pub fn group(mut self, group: impl Into<String>) -> Self {
             self.options.overrides.keys.group = Some(group.into());
             self

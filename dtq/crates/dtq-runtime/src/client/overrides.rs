@@ -79,7 +79,7 @@ impl Overrides {
             return Err(invalid("unique", "the call has a mode but no unique key: set a key"));
         }
         if task.policy.workflow
-            && let Some(option) = self.limit_on_attempts()
+            && let Some(option) = self.option_of_steps()
         {
             return Err(invalid(option, "it does not apply to a workflow: set it on the workflow's steps"));
         }
@@ -115,12 +115,14 @@ impl Overrides {
         }
     }
 
-    /// Returns an option that limits the number of attempts.
-    fn limit_on_attempts(&self) -> Option<&'static str> {
+    /// Returns an option that a workflow cannot have.
+    fn option_of_steps(&self) -> Option<&'static str> {
         if self.max_attempts.and_then(attempt_limit).is_some() {
             Some("max_attempts")
         } else if self.max_crashes.is_some() {
             Some("max_crashes")
+        } else if self.keys.group.is_some() {
+            Some("group")
         } else {
             None
         }

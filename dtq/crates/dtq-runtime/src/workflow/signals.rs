@@ -8,16 +8,14 @@ use std::task::{Context, Poll};
 
 use dtq_core::internal::ids::unique_id;
 use dtq_core::internal::{codec, poll_or_keep};
-use dtq_core::store::{
-    ActionOutcome, ActionRequest, SearchRange, SignalOutcome, SignalRequest, StoreError, TaskSearch,
-};
-use dtq_core::types::{Status, TaskId};
+use dtq_core::store::{ActionOutcome, ActionRequest, SignalOutcome, SignalRequest, StoreError};
+use dtq_core::types::TaskId;
 use futures_util::future::BoxFuture;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::errors::SignalError;
-use crate::client::action_call::{Place, Targets};
+use crate::client::action_call::Targets;
 use crate::client::current_options::CurrentOptions;
 use crate::client::{Client, Encoder, Handle, KeyQuery};
 
@@ -100,8 +98,6 @@ pub(crate) fn encode<T: Serialize>(name: &str, value: &T) -> Result<Box<RawValue
 pub(crate) enum Recipient {
     Id(Client, TaskId),
     Key(KeyQuery),
-    /// Each unfinished workflow that a search finds.
-    Each(Place, TaskSearch),
 }
 
 impl Recipient {
@@ -109,7 +105,6 @@ impl Recipient {
         match self {
             Self::Id(client, id) => Targets::of_id(client, id),
             Self::Key(query) => query.targets(),
-            Self::Each(place, search) => Targets { place: place.clone(), selection: search.to_selection() },
         }
     }
 
@@ -117,7 +112,6 @@ impl Recipient {
         let workflow = match self {
             Self::Id(_, id) => id.to_string(),
             Self::Key(query) => query.describe(),
-            Self::Each(_, search) => search.names.join(" or "),
         };
         SignalError::NotFound { workflow }
     }
@@ -199,22 +193,7 @@ impl EncodedSignal {
                 let handle = query.clone().start().await?.pop().ok_or_else(|| self.recipient.not_found())?;
                 self.send_to(handle.client(), handle.id()).await
             }
-            Recipient::Each(place, search) => self.send_to_each(place, search).await,
         }
-    }
-
-    async fn send_to_each(&self, place: &Place, search: &TaskSearch) -> Result<(), SignalError> {
-        let (client, queue) = place.resolve()?;
-        let unfinished = TaskSearch { statuses: Status::UNFINISHED.into(), ..search.clone() };
-        let workflows = client.store().search(&queue, &unfinished, SearchRange::ALL).await?;
-        for workflow in workflows.iter().filter(|workflow| search.includes(workflow.status)) {
-            match self.send_to(&client, &workflow.id).await {
-                // It has ended since the search.
-                Err(SignalError::Finished { .. } | SignalError::NotFound { .. }) => {}
-                result => result?,
-            }
-        }
-        Ok(())
     }
 
     async fn send_to(&self, client: &Client, id: &TaskId) -> Result<(), SignalError> {
