@@ -95,6 +95,7 @@ async fn no_option_is_ignored(w: &World) {
         (json!({"unique": "u", "debounce": "1h", "unique_mode": "latest"}), "leave it out"),
         (json!({"unique": "u", "debounce": "100years"}), "max_delay"),
         (json!({"unique": "u", "unique_mode": "debounce"}), "latest, until_finished, or a period"),
+        (json!({"idempotency_key": "i", "retention": "1m"}), "as long as its idempotency key"),
         (json!({"timeout": "0s"}), "longer than zero"),
     ] {
         for reply in [by_command(w, 1, &options).await, by_request(w, 1, &options).await] {

@@ -9,6 +9,7 @@ mod isolation;
 mod limits;
 mod messages;
 mod middleware;
+mod refused_options;
 mod running;
 #[cfg(feature = "standard")]
 mod snapshot;

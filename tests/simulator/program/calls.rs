@@ -197,6 +197,11 @@ impl Prepared<'_> {
             }
             CallOption::With(TaskOption::Priority(level)) => is_ordered && level != def.priority,
             CallOption::With(TaskOption::NoDeadLetter) => function.ordered() == Some(true),
+            CallOption::With(TaskOption::Timeout(_)) => function.kind == Kind::Batch,
+            CallOption::With(TaskOption::Retention(retention)) => {
+                find!(function.options, TaskOption::IdempotencyKey { keep } => keep)
+                    .is_some_and(|keep| retention < keep)
+            }
             _ => false,
         })
     }

@@ -122,7 +122,7 @@ impl Run {
         }
         for name in POISONED_QUEUES {
             // The key prevents a further poison task if the call is repeated.
-            let call = || poison::enqueue().queue(name).idempotency_key("poison");
+            let call = || poison::enqueue().queue(name).idempotency_key(caller.idempotency("poison"));
             caller.submit(&format!("poison-{name}/worker_lost"), call).await?;
         }
         eventually(async || queue.resume("poison").await.map(drop)).await

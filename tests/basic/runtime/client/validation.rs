@@ -99,6 +99,7 @@ async fn a_call_that_breaks_a_rule_is_not_sent(w: &World) {
         (call().queue("").await, "queue"),
         (call().priority(10).await, "priority is invalid: priorities range from 0 (lowest) to 9 (highest)"),
         (call().max_attempts(0).await, "max_attempts is invalid: it must be at least 1"),
+        (call().idempotency_key("k").retention(Duration::ZERO).await, "shorten the key's `keep` period"),
         (call().timeout(Duration::ZERO).await, "timeout is invalid: it must be longer than zero"),
         (call().delay(Duration::from_secs(367 * 24 * 3600)).await, "a delay of 367d is longer than the limit of 366d"),
         (call().delay(Duration::from_secs(60)).ttl(Duration::from_secs(60)).await, "would expire before it is due"),

@@ -94,7 +94,7 @@ impl Caller<'_> {
         call.retention(self.plan.retention()).meta(ROUND, self.plan.round.to_string()).meta(ITEM, key).on(self.client)
     }
 
-    fn idempotency(&self, key: &str) -> Idempotency {
+    pub(crate) fn idempotency(&self, key: &str) -> Idempotency {
         Idempotency::new(key).keep(self.plan.retention())
     }
 

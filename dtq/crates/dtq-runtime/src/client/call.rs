@@ -30,7 +30,7 @@ pub(super) struct Options {
     pub(super) overrides: Overrides,
     pub(super) client: Option<Client>,
     /// The deadline of the attempt that makes the call, from `within`.
-    deadline: Option<Instant>,
+    pub(super) deadline: Option<Instant>,
 }
 
 /// The arguments of a [`Call`] or a [`CallMany`].
@@ -200,6 +200,7 @@ macro_rules! option_methods {
         /// Sets the time limit of each attempt, which must not be zero. By default there is none.
         ///
         /// For a workflow, it is the [deadline](crate::Flow#deadlines) of the whole workflow.
+        /// A call of a task with `batch` is invalid with this option.
         pub fn timeout(mut self, timeout: Duration) -> Self {
             self.options.overrides.timeout = Some(dtq_core::types::Limit::AtMost(timeout));
             self
@@ -213,6 +214,8 @@ macro_rules! option_methods {
 
         /// Sets how long the record and the result are kept after the task finishes. The default is one hour, and zero
         /// keeps nothing. A dead letter is always kept for 30 days.
+        ///
+        /// It must not be shorter than the time for which the task's idempotency key is remembered.
         pub fn retention(mut self, retention: Duration) -> Self {
             self.options.overrides.retention = Some(retention);
             self
@@ -238,6 +241,8 @@ macro_rules! option_methods {
         }
 
         /// Sets whether the task is kept as a dead letter if it fails permanently. The default is true.
+        ///
+        /// A step is invalid with `true`, because it returns its error to its workflow instead.
         pub fn dead_letter(mut self, keep: bool) -> Self {
             self.options.overrides.dead_letter = Some(keep);
             self

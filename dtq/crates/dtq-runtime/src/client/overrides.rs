@@ -75,6 +75,16 @@ impl Overrides {
         if self.timeout == Some(Limit::AtMost(Duration::ZERO)) {
             return Err(invalid("timeout", "it must be longer than zero"));
         }
+        if self.timeout.is_some() && task.is_batch {
+            return Err(invalid("timeout", "the tasks of a batch share one timeout: set it in the task's attribute"));
+        }
+        let keep = self.keys.idempotency.as_ref().map(|key| key.keep).or(task.idempotency_keep);
+        if self.retention.zip(keep).is_some_and(|(retention, keep)| retention < keep) {
+            return Err(invalid(
+                "retention",
+                "a task is kept as long as its idempotency key: shorten the key's `keep` period too",
+            ));
+        }
         if self.unique_mode.is_some() && !has_unique_key {
             return Err(invalid("unique", "the call has a mode but no unique key: set a key"));
         }

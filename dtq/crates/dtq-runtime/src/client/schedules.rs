@@ -79,11 +79,11 @@ pub struct NewSchedule {
 impl NewSchedule {
     /// Creates a schedule that enqueues `call` at each run.
     ///
-    /// The call's own options apply to each of its tasks. The others are those that the task has at the time of each run.
+    /// The call's own options apply to each of its tasks. The others are those that the task has at each run.
     ///
     /// # Errors
     /// Returns [`ScheduleError::Name`] if the name is invalid. Returns [`ScheduleError::Enqueue`] if the call cannot be
-    /// encoded, is `ordered`, or has another queue, a delay, a key or a secret.
+    /// encoded, is `ordered`, or has another queue, a delay, a deadline, a key or a secret.
     pub fn new<T: Task>(name: &str, recurrence: Recurrence, call: &Call<T>) -> Result<Self, ScheduleError> {
         let encode: &dyn Fn() -> _ = &|| call.new_task(usize::MAX);
         // No key is needed, because a task with a secret is rejected.
@@ -92,6 +92,10 @@ impl NewSchedule {
             let rule = "the same name in another queue would be a second schedule: leave out this option, and let the \
                         task enqueue its work in the other queue";
             return Err(EnqueueError::Invalid { task: task.task, option: "queue", rule }.into());
+        }
+        if call.options.deadline.is_some() {
+            let rule = "the runs of a schedule come after this deadline: remove it, or set a `ttl`";
+            return Err(EnqueueError::Invalid { task: task.task, option: "within", rule }.into());
         }
         Self::from_task(name, recurrence, task)
     }

@@ -1,11 +1,12 @@
 //! What a program knows about a task name. Workers store it as JSON, so that programs without the function can enqueue
 //! the task.
 //!
-//! Some fields, such as `idempotency_keep_ms`, have no reader in this crate. The CLI and the HTTP API show the JSON,
+//! Some fields, such as `argument_types`, have no reader in this crate. The CLI and the HTTP API show the JSON,
 //! and Postgres reads it in `interface.sql` and `arguments.sql`.
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dtq_core::internal::boxed;
 use dtq_core::store::StoreError;
@@ -207,6 +208,8 @@ impl Definition {
             // starts.
             announces_limits: self.signature.as_ref().is_some_and(|own| own.def.defaults().announces_limits),
             is_unknown: self.is_unknown,
+            is_batch: self.batch,
+            idempotency_keep: self.idempotency_key.as_ref().map(|_| Duration::from_millis(self.idempotency_keep_ms)),
             has_unique_key: self.unique.is_some(),
             // The caller chooses the stored name, so a deployment does not move its keys to another one.
             has_aliases: false,

@@ -309,6 +309,8 @@ impl TaskDef {
             // limit of batches.
             announces_limits: self.concurrency.is_some() || self.rate.is_some(),
             is_unknown: false,
+            is_batch: self.batch.is_some(),
+            idempotency_keep: self.idempotency_key.and(Some(self.idempotency_keep)),
             has_unique_key: self.unique.is_some(),
             has_aliases: !self.aliases.is_empty(),
             on_failure: self.failure_handler(),
@@ -348,6 +350,9 @@ pub(crate) struct Defaults<'a> {
     pub(crate) announces_limits: bool,
     /// True if nothing defines the task, so that its queue is a guess.
     pub(crate) is_unknown: bool,
+    pub(crate) is_batch: bool,
+    /// How long the idempotency key of its attribute is remembered, if it has one.
+    pub(crate) idempotency_keep: Option<Duration>,
     pub(crate) has_unique_key: bool,
     /// True if the call cannot have a key, because an equal call may be stored under another name.
     pub(crate) has_aliases: bool,

@@ -102,6 +102,13 @@ impl Issued {
 
 fn check_task(task: &NewTask, is_step: bool) -> Result<(), String> {
     ClientLimits::default().check_storable(task).map_err(|error| error.to_string())?;
+    if is_step && task.policy.dead_letter && task.own_options.is_some_and(|own| own.dead_letter) {
+        return Err(format!(
+            "the step `{}` cannot become a dead letter, because its workflow receives its error: remove \
+             `.dead_letter(true)`",
+            task.task
+        ));
+    }
     if is_step && task.merge_key().is_some() {
         return Err(format!(
             "`{}` cannot be a step, because its unique key merges calls, and its result could belong to a call with \

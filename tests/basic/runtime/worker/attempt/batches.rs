@@ -171,15 +171,12 @@ async fn a_stop_returns_them_while_all_slots_are_in_use(w: &World) {
     stopping.await.unwrap();
 }
 
-async fn a_short_time_limit_of_one_call_does_not_end_the_others(w: &World) {
-    let fixture = WorkerFixture::new(w);
-    let worker = fixture.worker().await;
-    let brief =
-        batch_pair::enqueue(1, "one".into()).timeout(Duration::from_millis(1)).on(&fixture.client).await.unwrap();
-    fixture.reaches(&brief, Status::Running).await;
-    let other = batch_pair::enqueue(1, "two".into()).on(&fixture.client).await.unwrap();
-    other.result(TIMEOUT).await.unwrap();
-    worker.stop().await;
+async fn a_call_cannot_change_the_timeout_of_its_batch(w: &World) {
+    let call = || batch_pair::enqueue(1, "one".into()).on(&w.client());
+    for call in [call().timeout(Duration::from_millis(1)), call().no_timeout()] {
+        let error = call.await.unwrap_err().to_string();
+        assert!(error.contains("share one timeout"), "{error}");
+    }
 }
 
 #[dtq::test]
@@ -236,7 +233,7 @@ on_all_stores!(
     batches_that_wait_do_not_block_a_worker,
     a_cancelled_task_leaves_its_batch,
     a_stop_returns_them_while_all_slots_are_in_use,
-    a_short_time_limit_of_one_call_does_not_end_the_others,
+    a_call_cannot_change_the_timeout_of_its_batch,
     a_full_batch_runs_once_whatever_the_number_of_slots,
     a_stop_returns_the_tasks_that_wait_for_their_batch,
     each_task_can_have_its_own_end,

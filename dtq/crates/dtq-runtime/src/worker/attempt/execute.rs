@@ -261,7 +261,7 @@ impl Executor {
             return self.release_all(members);
         }
         // The function runs with the delivery of the first task, but with the timeout and metadata of the batch.
-        first.policy.timeout = longest_timeout(&members);
+        first.policy.timeout = registration.def.policy.timeout;
         // Log lines and enqueued tasks get the metadata that all tasks share, and the trace context of the first.
         let is_shared =
             |key: &str, value: &str| members.iter().all(|member| member.delivery.metadata.get(key) == Some(value));
@@ -628,16 +628,6 @@ impl Executor {
         }
         self.worker.leases.cancellation(&delivery.lease).map(|reason| Transition::Cancelled { reason })
     }
-}
-
-/// Returns the timeout of a batch, or `None` if one of its tasks has none. The longest applies, so that the short
-/// timeout of one task does not end the others.
-fn longest_timeout(members: &[Member]) -> Option<Duration> {
-    let mut longest = Duration::ZERO;
-    for member in members {
-        longest = longest.max(member.delivery.policy.timeout?);
-    }
-    Some(longest)
 }
 
 /// Creates the span of an attempt, and logs its start.
