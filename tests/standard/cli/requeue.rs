@@ -92,6 +92,15 @@ async fn a_requeue_mentions_an_on_failure_task(w: &World) {
     for delivery in [w.claim_one().await, w.claim_one().await] {
         w.fail(&delivery).await;
     }
+    let by_filter = ["dlq", "requeue", "--queue", "default"];
+    for (command, tasks) in [(&by_filter[..], 2), (&["dlq", "requeue", &id], 1)] {
+        let line = fixture.dtq(&[command, &["--dry-run"]].concat()).out;
+        assert_eq!(line, format!("{tasks} would be requeued, {tasks} of them after their `on_failure` task\n"));
+    }
+    assert_eq!(fixture.json(&[&by_filter[..], &["--dry-run"]].concat())[0]["after_on_failure"], 2);
+    let unconfirmed = fixture.dtq(&by_filter);
+    assert!(unconfirmed.err.contains("2 tasks had enqueued an `on_failure` task"), "{unconfirmed:?}");
+
     let one = fixture.dtq(&["requeue", &id]);
     assert!(one.code == Some(0) && one.err.contains("`on_failure` task `cli_parcel_lost`"), "{one:?}");
     let all = fixture.stdout(&["dlq", "requeue", "--queue", "default", "--yes"]);

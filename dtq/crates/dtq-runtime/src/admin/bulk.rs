@@ -450,13 +450,17 @@ impl BulkAction {
         let changed = outcomes.iter().filter(|outcome| outcome.is_applied()).count();
         self.tasks.progress.changed.fetch_add(changed as u64, Ordering::Relaxed);
         for (task, outcome) in tasks.into_iter().zip(outcomes) {
-            if self.action == Action::Requeue && outcome.is_applied() && task.has_on_failure && task.status.has_failed()
-            {
+            if outcome.is_applied() && self.follows_on_failure(&task) {
                 report.after_on_failure += 1;
             }
             report.add(task.id, outcome);
         }
         Ok(changed)
+    }
+
+    /// Returns true if the action runs a task again whose failure has enqueued its `on_failure` task.
+    fn follows_on_failure(&self, task: &TaskSummary) -> bool {
+        self.action == Action::Requeue && task.has_on_failure && task.status.has_failed()
     }
 
     /// Removes the steps that a requeue leaves to their workflows, and returns their number. A step is a dead letter
@@ -557,6 +561,8 @@ impl fmt::Display for Passes {
 pub struct Preview {
     /// The number of tasks in each queue that has any.
     pub counts: BTreeMap<dtq_core::types::QueueName, u64>,
+    /// See [`BulkReport::after_on_failure`].
+    pub after_on_failure: u64,
     /// The matching tasks that it would leave out.
     pub skipped: BulkReport,
 }
@@ -565,6 +571,7 @@ impl BulkAction {
     /// Reads the tasks to which the action would apply.
     pub async fn preview(&self) -> Result<Preview, StoreError> {
         let mut counts = BTreeMap::new();
+        let mut after_on_failure = 0;
         let mut scan = self.scan().await?;
         let mut skipped = BulkReport::default();
         let mut dry_run = super::dry_run::DryRun::default();
@@ -581,9 +588,10 @@ impl BulkAction {
             }
             for task in tasks {
                 *counts.entry(task.id.queue().clone()).or_default() += 1;
+                after_on_failure += u64::from(self.follows_on_failure(&task));
             }
         }
-        Ok(Preview { counts, skipped })
+        Ok(Preview { counts, after_on_failure, skipped })
     }
 
     /// Returns the selection, with the statuses that the action implies.

@@ -47,6 +47,9 @@ pub(super) struct ActionOptions {
 struct DryRun {
     /// The number of tasks to which the action would apply.
     selected: u64,
+    /// How many of the tasks to requeue have already enqueued their `on_failure` task.
+    #[serde(skip_serializing_if = "is_zero")]
+    after_on_failure: u64,
     /// The number of dead letters that a requeue would discard instead, because a later call has superseded them.
     #[serde(skip_serializing_if = "is_zero")]
     discarded: u64,
@@ -71,6 +74,11 @@ impl ActionOptions {
             for (id, outcome) in session.client.dry_run_on_ids(ids, request).await? {
                 if outcome.is_applied() {
                     dry_run.selected += 1;
+                    if action == Action::Requeue
+                        && let Some(task) = session.client.get(&id).await?
+                    {
+                        dry_run.after_on_failure += u64::from(views::on_failure_note(&task).is_some());
+                    }
                 } else if matches!(outcome, ActionOutcome::Superseded { discarded: true, .. }) {
                     dry_run.discarded += 1;
                 } else if !self.json {
@@ -99,7 +107,11 @@ impl ActionOptions {
         let tasks = session.client_with_actor().tasks_matching(filter).with_force(self.forces_requeue);
         let bulk = BulkAction::begin(tasks, action, None).await?;
         let preview = with_progress(bulk.tasks(), bulk.preview()).await?;
-        let dry_run = DryRun { selected: preview.counts.values().sum(), discarded: preview.skipped.discarded };
+        let dry_run = DryRun {
+            selected: preview.counts.values().sum(),
+            after_on_failure: preview.after_on_failure,
+            discarded: preview.skipped.discarded,
+        };
         if dry_run.selected == 0
             && !self.json
             && let Some(name) = &bulk.tasks().filter().task
@@ -126,6 +138,9 @@ impl ActionOptions {
             return session.out.json(dry_run);
         }
         let mut line = format!("{} would be {}", dry_run.selected, action.past_participle());
+        if dry_run.after_on_failure > 0 {
+            line += &format!(", {} of them after their `on_failure` task", dry_run.after_on_failure);
+        }
         if dry_run.discarded > 0 {
             line += &format!(", {} discarded (superseded by a later call)", dry_run.discarded);
         }

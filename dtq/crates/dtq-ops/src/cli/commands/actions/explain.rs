@@ -62,6 +62,10 @@ pub(super) fn describe_preview(action: Action, filter: &TaskFilter, preview: &Pr
     for (queue, tasks) in &preview.counts {
         lines.push(format!("  {tasks:>6}  in {queue}"));
     }
+    if preview.after_on_failure > 0 {
+        let tasks = count(preview.after_on_failure, "task");
+        lines.push(format!("{tasks} had enqueued an `on_failure` task, whose work a requeue does not undo."));
+    }
     if preview.skipped.discarded > 0 {
         let letters = count(preview.skipped.discarded, "dead letter");
         lines.push(format!("{letters} will be discarded (superseded by a later call)."));
