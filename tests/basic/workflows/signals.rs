@@ -250,6 +250,21 @@ async fn a_signal_by_key_reaches_the_running_workflow_before_its_successor(w: &W
     worker.stop().await;
 }
 
+async fn a_signal_by_key_skips_a_workflow_that_is_being_cancelled(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let cancelled = flow_draft::enqueue(1).on(&fixture.client).await.unwrap();
+    fixture.reaches(&cancelled, Status::Waiting).await;
+    worker.stop().await;
+    cancelled.cancel("outdated").await.unwrap();
+    let successor = flow_draft::enqueue(2).on(&fixture.client).await.unwrap();
+    flow_draft::by_key("draft").on(&fixture.client).signal(APPROVED, "bob".into()).await.unwrap();
+
+    let worker = fixture.worker().await;
+    assert_eq!(successor.result(TIMEOUT).await.unwrap(), (2, "bob".into()));
+    worker.stop().await;
+}
+
 #[dtq::task]
 async fn flow_drain(flow: &Flow) -> Vec<u32> {
     flow.finally(step_wait::enqueue());
@@ -306,6 +321,7 @@ on_all_stores! {
     each_signal_is_taken_or_shown_or_refused,
     the_store_refuses_an_ending_that_has_missed_a_signal,
     a_signal_by_key_reaches_the_running_workflow_before_its_successor,
+    a_signal_by_key_skips_a_workflow_that_is_being_cancelled,
     a_signal_does_not_keep_a_queued_workflow_from_being_replaced,
     a_signal_or_a_time_resumes,
     an_early_signal_and_a_limit_keep_the_history,

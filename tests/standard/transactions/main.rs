@@ -5,6 +5,7 @@ mod actions;
 mod chores;
 mod commits;
 mod completion;
+mod ending_workflows;
 mod enqueue;
 mod fixture;
 mod interruptions;

@@ -137,7 +137,7 @@ BEGIN
     _task.settled_lease := NULL;
     _task.cancel_reason := NULL;
     _task.result := NULL;
-    IF is_first(_task.id) THEN
+    IF is_first(_task) THEN
         PERFORM make_ready(_task, 'requeued');
     ELSE
         PERFORM delay(_task, 'waiting', 'infinity', 'requeued');

@@ -189,7 +189,8 @@ BEGIN
 END $$;
 
 -- Returns false if the write is refused, because the worker has lost its lease, has an outdated history, or has missed
--- a cancellation or a signal. Returns NULL if another queue is locked, and the entry point then repeats the call.
+-- a cancellation or a signal. Returns NULL if the call must be repeated, because another queue is locked or a request
+-- must be applied first.
 CREATE FUNCTION advance(_queue queues, _request jsonb, _attachments bytea[]) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     _lease lease := jsonb_populate_record(NULL::lease, _request);
@@ -212,6 +213,9 @@ BEGIN
         RETURN false;
     ELSIF _request ? 'closes_after' AND (workflow_of(_task.id)).signals > (_request -> 'closes_after')::bigint THEN
         RETURN false;
+    ELSIF _request ? 'closes_after' AND first_commit(_queue) IS NOT NULL AND are_mentioned(_queue, _request) THEN
+        -- A signal may have committed while this call waited for the lock.
+        RETURN NULL;
     ELSIF NOT also_lock_all(_request -> 'other_queues') THEN
         RETURN NULL;
     END IF;

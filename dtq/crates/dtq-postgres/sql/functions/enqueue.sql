@@ -109,6 +109,9 @@ BEGIN
 END $$;
 
 -- Returns the outcome of a call if another task has one of its keys, and otherwise NULL.
+--
+-- A workflow that is closed or being cancelled reads no further signal. A transaction cannot be told so after its
+-- commit, so its call takes the unique key over, and the new task waits for the end of that workflow.
 CREATE FUNCTION task_of_key(_queue queues, _call call, _payload bytea) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     _at timestamptz := time_of(_call.committed_at);
@@ -126,11 +129,18 @@ BEGIN
         RETURN NULL;
     END IF;
 
-    SELECT id, status, is_step, payload_hash, cancel_reason, workflow_started INTO _task FROM tasks
+    SELECT id, status, is_step, payload_hash, cancel_reason, workflow_started, unique_period_ms INTO _task FROM tasks
     WHERE id = id_of(_owner);
     _is_cancelled := _task.cancel_reason IS NOT NULL AND is_being_cancelled(_task.id);
     IF _is_cancelled AND NOT _task.workflow_started AND NOT _has_same_idempotency_key THEN
         RETURN NULL;
+    ELSIF _call.committed_at IS NOT NULL AND _task.workflow_started AND NOT _has_same_idempotency_key
+          AND coalesce(_call.unique_period_ms, _task.unique_period_ms) IS NULL
+          AND (_is_cancelled OR (workflow_of(_task.id)).is_closed)
+    THEN
+        -- A call with a delay is `delayed` first, and `promote` lets it wait.
+        RETURN to_json((insert_tasks(_queue, ARRAY[_call], ARRAY[_payload],
+                                     _must_wait => due_time(_call, clock()) <= clock()))[1]);
     ELSIF _task.is_step AND _task.status <= 'running' AND _call.is_step IS NOT TRUE THEN
         -- From now on, this caller relies on the task too.
         UPDATE parents SET is_only_for_steps = false WHERE task = _task.id AND kind <> 'undoable';

@@ -66,7 +66,9 @@ FOR _operation IN SELECT * FROM (VALUES
     ('find_by_key', _own, $$ body := find_by_key(_queue.id, _request ->> 'key') $$),
 
     ('history', _own, $$ SELECT * INTO body, attachments FROM read_history(_request, clock()) $$),
-    ('advance', _with_steps, $$ body := advance(lock_queue(_queue.id), _request, _attachments) $$),
+    ('advance', _with_steps, $$
+        body := advance(lock_queue(_queue.id), _request, _attachments);
+        must_wait := body IS NULL $$),
     ('signal', _own, $$ body := send_signal(lock_queue(_queue.id), _request, _attachments[1]) $$),
     ('unfinished_steps', _none, $$ body := unfinished_steps(_request) $$),
     ('cancel_steps', _with_steps, $$ PERFORM cancel_steps(lock_queue(_queue.id), _request) $$),

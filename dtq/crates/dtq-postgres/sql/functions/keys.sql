@@ -53,7 +53,7 @@ CREATE FUNCTION release_keys(_ids bigint[]) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _task record;
 BEGIN
-    FOR _task IN SELECT queue, public_id, name, ordering, idempotency_key, unique_key, delete_at,
+    FOR _task IN SELECT queue, public_id, name, ordering, idempotency_key, unique_key, delete_at, workflow_started,
                         least(finished_at + millis(key_retention_ms), delete_at) AS key_expires_at,
                         unique_period_ms IS NOT NULL AND status = 'succeeded' AS keeps_unique_key
                  FROM tasks WHERE id = ANY (_ids)
@@ -68,6 +68,10 @@ BEGIN
         ELSIF _task.unique_key IS NOT NULL AND NOT _task.keeps_unique_key THEN
             DELETE FROM keys
             WHERE queue = _task.queue AND key = _task.unique_key AND kind <> 'idempotency' AND owner = _task.public_id;
+        END IF;
+        IF _task.workflow_started THEN
+            -- A task that has taken its key over waits for this moment, see `is_first`.
+            PERFORM start_if_first(id_of(owner_of(_task.queue, '{unique}', _task.unique_key, _task.name)));
         END IF;
     END LOOP;
 END $$;

@@ -29,10 +29,21 @@ BEGIN
     WHERE id = nullif((SELECT first_in_order(queue, key, name, merges) FROM order_members WHERE task = _task), _task);
 END $$;
 
-CREATE FUNCTION is_first(_task bigint) RETURNS boolean LANGUAGE plpgsql AS $$
+-- Returns false if a task must wait for an earlier one in its order, or for the workflow whose unique key it has taken
+-- over (`task_of_key`).
+CREATE FUNCTION is_first(_task tasks) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    RETURN NOT EXISTS (SELECT FROM order_members
-                       WHERE task = _task AND first_in_order(queue, key, name, merges) <> task);
+    IF EXISTS (SELECT FROM order_members WHERE task = _task.id AND first_in_order(queue, key, name, merges) <> task)
+    THEN
+        RETURN false;
+    ELSIF _task.unique_key IS NULL OR _task.ordering = 'merge' OR _task.unique_period_ms IS NOT NULL
+          OR _task.workflow_started
+    THEN
+        RETURN true;
+    END IF;
+    RETURN (SELECT workflow_started AND status <= 'running' FROM tasks
+            WHERE unique_key = _task.unique_key AND (queue, name) = (_task.queue, _task.name) AND id <> _task.id
+            ORDER BY id DESC LIMIT 1) IS NOT TRUE;
 END $$;
 
 -- Appends tasks, whose order keys are all different. A requeued dead letter that has held its group stays at the front.
@@ -49,7 +60,7 @@ CREATE FUNCTION start_if_first(_id bigint) RETURNS void LANGUAGE plpgsql STRICT 
 DECLARE
     _task tasks := lock_task(_id);
 BEGIN
-    IF _task.status = 'waiting' AND NOT _task.workflow_started AND NOT has_expired(_task) AND is_first(_id) THEN
+    IF _task.status = 'waiting' AND NOT _task.workflow_started AND NOT has_expired(_task) AND is_first(_task) THEN
         PERFORM promote(_task);
     END IF;
 END $$;

@@ -70,7 +70,8 @@ BEGIN
 END $$;
 
 -- Returns the tasks that a request names by an id or a key. If a key has a running task and a successor, a signal goes
--- to the former and a change to the latter. A cancellation ends the successor first, so that it never becomes ready.
+-- to the former unless it is ending, and a change to the latter. A cancellation ends the successor first, so that it
+-- never becomes ready.
 CREATE FUNCTION named_targets(_queue int, _request requests) RETURNS bigint[] LANGUAGE plpgsql AS $$
 DECLARE
     _at pg_catalog.timestamptz := time_of(_request.committed_at);
@@ -82,7 +83,9 @@ BEGIN
     RETURN ARRAY(SELECT id
                  FROM owners_of(_queue, _request.names, _request.idempotency_key, _request.unique_key, _at)
                       WITH ORDINALITY AS owner (id)
-                 ORDER BY CASE _request.kind WHEN 'signal' THEN ordinality ELSE -ordinality END
+                 ORDER BY _request.kind = 'signal' AND (SELECT NOT accepts_signals(own) OR cancel_reason IS NOT NULL
+                                                        FROM task_with_id(owner.id) AS own),
+                          CASE _request.kind WHEN 'signal' THEN ordinality ELSE -ordinality END
                  LIMIT CASE WHEN _request.kind <> 'cancel' THEN 1 END);
 END $$;
 

@@ -108,7 +108,13 @@ BEGIN
         WHERE kind = 'enqueue'
           AND (task = _signal.task
                OR _signal.unique_key IN (idempotency_key, unique_key) AND body ->> 'name' = ANY (_signal.names));
-        EXIT WHEN FOUND;
+        CONTINUE WHEN NOT FOUND;
+        -- These keys outlast their workflow. If one has an owner, the enqueue creates no task, so the owner decides.
+        SELECT coalesce(owner_of(id, '{idempotency}', _requested.idempotency_key, _requested.body ->> 'name'),
+                        owner_of(id, '{unique_for_period}', _requested.unique_key, _requested.body ->> 'name'))
+        INTO _signal.task FROM queue_named(_signal.queue);
+        EXIT WHEN _signal.task IS NULL;
+        _requested := NULL;
     END LOOP;
 
     _refusal := CASE

@@ -219,8 +219,8 @@ BEGIN
     ELSIF _task.status = 'retrying' THEN
         _task.attempt := least(_task.attempt + 1, max_counter());
         RETURN make_ready(_task, 'retried');
-    ELSIF _task.status = 'delayed' AND _task.ordering IS NOT DISTINCT FROM 'merge'
-          AND NOT _task.workflow_started AND NOT is_first(_task.id)
+    ELSIF _task.status = 'delayed' AND _task.unique_key IS NOT NULL
+          AND NOT _task.workflow_started AND NOT is_first(_task)
     THEN
         RETURN delay(_task, 'waiting', 'infinity', _event => NULL);
     END IF;

@@ -104,15 +104,18 @@ impl KeyQuery {
         }
     }
 
-    /// Like [`Self::start`], but a workflow comes before its successor.
+    /// Like [`Self::start`], but a workflow comes before its successor, unless it is being cancelled.
     fn start_for_handle(self) -> Lookup {
         Box::pin(async move {
+            // A declaration does not say whether its task is a workflow, but the record does.
             let is_workflow = self.def.workflow;
-            // A declaration does not say whether its task is a workflow, so the record must be read.
-            let must_ask = self.def.is_declaration;
+            let may_be_workflow = is_workflow || self.def.is_declaration;
             let mut found = self.start().await?;
             if let [_, earlier] = &found[..]
-                && (is_workflow || must_ask && earlier.record().await?.is_some_and(|task| task.policy.workflow))
+                && may_be_workflow
+                && let Some(task) = earlier.record().await?
+                && (is_workflow || task.policy.workflow)
+                && !task.cancel_requested
             {
                 found.reverse();
             }

@@ -13,7 +13,7 @@ use crate::task::definition::{Task, WorkflowTask};
 
 impl<T: Task> KeyLookup<T> {
     /// Sends a signal to the workflow with this key. See [`Client::signal`](crate::Client::signal). If a unique
-    /// workflow has a successor, the running one gets the signal.
+    /// workflow has a successor, the running one gets the signal, unless it is being cancelled.
     ///
     /// # Errors
     /// Awaiting the call returns [`SignalError::NotFound`](crate::SignalError::NotFound) if no task has the key, and
