@@ -5,7 +5,7 @@ use rusqlite::{Connection, Transaction, TransactionBehavior};
 use crate::errors::{JobError, JobResult};
 
 /// Increment this with each change of the tables.
-pub(crate) const VERSION: i64 = 15;
+pub(crate) const VERSION: i64 = 16;
 
 /// The application id of dtq's files: the letters `dtq` and a zero byte.
 const APPLICATION: i64 = 0x6474_7100;

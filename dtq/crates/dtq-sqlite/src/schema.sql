@@ -113,8 +113,9 @@ CREATE INDEX tasks_by_expiry ON tasks
     (queue, (coalesce(ttl_from, CASE WHEN requeued_at > enqueued_at THEN requeued_at ELSE enqueued_at END) + ttl_ms),
      seq)
     WHERE ttl_ms < 99999999999999 AND status = 3 AND flags & 640 = 0;
--- The tasks above the default priority, see claim.rs. Status 2 is `delayed`, and 5 is `retrying`.
-CREATE INDEX tasks_urgent ON tasks (queue, key) WHERE status IN (2, 5) AND coalesce(new_priority, priority) > 5;
+-- The tasks that can overtake other due tasks, see claim.rs. Status 2 is `delayed`, and 5 is `retrying`.
+CREATE INDEX tasks_urgent ON tasks (queue, coalesce(new_priority, priority), key)
+    WHERE status IN (2, 5) AND coalesce(new_priority, priority) > 0;
 -- For search.rs. The expressions keep other statements from using them.
 CREATE INDEX tasks_of_name ON tasks (name || '');
 CREATE INDEX tasks_of_group ON tasks (grp || '', name || '') WHERE grp IS NOT NULL;

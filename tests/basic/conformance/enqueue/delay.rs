@@ -118,16 +118,22 @@ async fn a_waiting_task_is_not_mistaken_for_a_lost_one(w: &World) {
     assert_eq!(w.events_of(&id).await, [EventKind::Queued]);
 }
 
-async fn an_urgent_task_does_not_wait_for_the_promotion_of_a_backlog(w: &World) {
+async fn a_backlog_of_due_tasks_delays_no_task_of_a_higher_priority(w: &World) {
     let hour = Duration::from_secs(3600);
-    w.enqueue_many(3 * dtq::store::BATCH, || task("a").delay(hour)).await;
-    let urgent = w.enqueue(task("a").priority(9).delay(2 * hour)).await;
-    w.advance(2 * hour);
-    assert_eq!(w.claim(1).await[0].lease.task_id, urgent);
+    for (low, high) in [(0, 1), (0, 5), (4, 5), (5, 9), (8, 9)] {
+        w.enqueue_many(3 * dtq::store::BATCH, || task("a").priority(low).delay(hour)).await;
+        let urgent = w.enqueue(task("a").priority(high).delay(2 * hour)).await;
+        w.enqueue(task("a").priority(9).delay(3 * hour)).await;
+        w.advance(2 * hour);
+        let started = w.claim_one().await;
+        assert_eq!(started.lease.task_id, urgent, "{high} behind {low}");
+        w.succeed(&started).await;
+        w.cancel_backlog().await;
+    }
 }
 
 on_all_stores! {
-    an_urgent_task_does_not_wait_for_the_promotion_of_a_backlog,
+    a_backlog_of_due_tasks_delays_no_task_of_a_higher_priority,
     a_delayed_task_is_delayed_until_it_is_due,
     a_delay_counts_from_acceptance,
     a_task_can_be_due_at_an_instant,

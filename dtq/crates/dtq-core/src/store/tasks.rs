@@ -77,8 +77,8 @@ pub trait TaskStore: Send + Sync {
     /// One transition performs these phases in order:
     /// 1. Promotes due `delayed`, `retrying` and `waiting` tasks to `queued` (at most [`BATCH`] of each). A promoted
     ///    retry's attempt increases by one. Event: `Retried` for a retry, `Queued` for a delayed task. If there may be
-    ///    more due tasks than that, it first promotes an extra batch of delayed and retrying tasks above the default
-    ///    priority.
+    ///    more due tasks than that, it first promotes an extra batch of the delayed and retrying ones above priority 0,
+    ///    highest priority first. So no backlog of due tasks delays one of a higher priority.
     /// 2. If `Claim::owned_leases` is set, redelivers tasks of this queue that the worker owns but does not list there.
     ///    They keep their attempt and get a new lease (at most [`BATCH`]). No event, because no attempt began.
     ///    With [`Claim::releases_unlisted`], it releases them instead.

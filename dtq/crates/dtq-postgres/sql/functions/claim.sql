@@ -54,6 +54,7 @@ CREATE FUNCTION fire_timers(_queue queues) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
     _due bigint[];
+    _urgent bigint[];
 BEGIN
     PERFORM do_chores(_queue, chore_for_each('release', ARRAY(
         SELECT task FROM order_members WHERE queue = _queue.id AND held_until <= _now AND NOT is_set_aside(_queue, task)
@@ -61,11 +62,14 @@ BEGIN
     PERFORM do_chores(_queue, chore_for_each('promote', ARRAY(SELECT * FROM due_tasks(_queue, '{queued}', _now))));
     _due := ARRAY(SELECT * FROM due_tasks(_queue, '{delayed,retrying,waiting}', _now));
     IF cardinality(_due) >= batch_size() THEN
-        -- The urgent tasks come first: those above the default priority.
-        _due := ARRAY(SELECT id FROM tasks
-                      WHERE queue = _queue.id AND priority > 5 AND status < 'waiting'
-                        AND due_at BETWEEN _queue.min_time AND _now AND NOT is_set_aside(_queue, id)
-                      ORDER BY due_at, id LIMIT batch_size()) || _due;
+        -- The urgent tasks come first: those with the highest priorities.
+        _urgent := ARRAY(SELECT id FROM generate_series(9, 1, -1) AS own, LATERAL (
+                             SELECT id FROM tasks
+                             WHERE queue = _queue.id AND priority = own AND priority > 0 AND status < 'waiting'
+                               AND due_at BETWEEN _queue.min_time AND _now AND NOT is_set_aside(_queue, id)
+                             ORDER BY due_at, id LIMIT batch_size()) AS due
+                         LIMIT batch_size());
+        _due := _urgent || ARRAY(SELECT id FROM unnest(_due) AS id WHERE id <> ALL (_urgent));
     END IF;
     PERFORM do_chores(_queue, chore_for_each('promote', _due));
 END $$;

@@ -1,7 +1,8 @@
 -- due.lua: the times at which a claim has work. backlog.lua stores the tasks that wait for them.
 --
 --   due:<status>   sorted set, by time (ms): the ids of the delayed, retrying or waiting tasks
---   due:urgent     sorted set: a copy of the delayed and retrying tasks above the default priority. It is only a hint.
+--   due:urgent     sorted set: a copy of the delayed and retrying tasks above priority 0, by priority and then by time.
+--                  It is only a hint.
 --   due:expiry     sorted set: the ready tasks that have a time to live, by its end
 --   due:schedules  sorted set: the names of schedules, by their next check. However many are due, they delay no other
 --                  member.
@@ -27,10 +28,12 @@ local OTHERS = 'due'
 local EXPIRY = 'due:expiry'
 local SCHEDULES = 'due:schedules'
 local URGENT = 'due:urgent'
-local DEFAULT_PRIORITY = 5
 local OF_STATUS = { delayed = 'due:delayed', retrying = 'due:retrying', waiting = 'due:waiting' }
 local TASK_SETS = { OF_STATUS.delayed, OF_STATUS.retrying, OF_STATUS.waiting }
 local SETS = queue.extend({ OTHERS, EXPIRY, SCHEDULES }, TASK_SETS)
+
+-- The range of scores that each priority has in URGENT.
+local PRIORITY_SPAN = due.NEVER + 1
 
 -- The kinds of members that are not tasks, by their first character.
 local KINDS = { ['~'] = 'limit', ['!'] = 'hold_end' }
@@ -124,9 +127,9 @@ end
 
 -- Gives a task its time among the urgent ones if it belongs there, or removes it if `time` is false.
 function due.update_urgent(q, task, time)
-  local is_urgent = (task.options.priority or tonumber(string.sub(task.id, 1, 1))) > DEFAULT_PRIORITY
-  -- If its priority was changed, it may have been urgent.
-  if is_urgent or task.options.priority then change(q, URGENT, task.id, due.NEVER, is_urgent and time) end
+  local priority = task.options.priority or tonumber(string.sub(task.id, 1, 1))
+  local score = priority > 0 and time and priority * PRIORITY_SPAN + math.min(time, due.NEVER)
+  change(q, URGENT, task.id, due.NEVER, score)
 end
 
 -- Adds a task that gets a status.
@@ -206,14 +209,27 @@ local function due_tasks(q)
   return ids, set_of
 end
 
+-- Returns a batch of the due members of URGENT, highest priority first.
+local function read_urgent(q)
+  local ids = {}
+  for priority = 9, 1, -1 do
+    local first = priority * PRIORITY_SPAN
+    ids = queue.extend(ids, redis.call('ZRANGEBYSCORE', q.root .. URGENT, queue.digits(first),
+      queue.digits(first + q.now), 'LIMIT', '0', queue.integer(queue.BATCH - #ids)))
+  end
+  return ids
+end
+
 -- Returns a batch of urgent tasks that are due, followed by the other `ids`. Adds their sets to `set_of`.
 local function with_urgent_first(q, ids, set_of)
   local all = {}
-  for _, id in ipairs(read_due(q, URGENT)) do
-    local status, time = due.find(q, id)
-    if status and time <= q.now then
+  for _, id in ipairs(read_urgent(q)) do
+    if not set_of[id] then
+      local status, time = due.find(q, id)
+      set_of[id] = status and time <= q.now and OF_STATUS[status]
+    end
+    if set_of[id] then
       all[#all + 1] = id
-      set_of[id] = OF_STATUS[status]
     else
       change(q, URGENT, id, due.NEVER, false)
     end

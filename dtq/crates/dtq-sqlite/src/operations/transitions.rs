@@ -111,15 +111,20 @@ impl QueueTxn<'_> {
         self.conn.query_all(sql, params![self.queue.id, status, self.now.as_millis(), sql_int(BATCH)], Head::read)
     }
 
-    /// Returns a batch of the due delayed and retrying tasks above the default priority.
+    /// Returns a batch of the due delayed and retrying tasks above priority 0, highest priority first.
     pub(super) fn urgent_tasks(&self) -> JobResult<Vec<Head>> {
         let sql = concat!(
             "SELECT ",
             head!(),
-            " FROM tasks INDEXED BY tasks_urgent WHERE queue = ?1 AND key <= ?2
-              AND status IN (2, 5) AND coalesce(new_priority, priority) > 5 ORDER BY key, seq LIMIT ?3"
+            " FROM tasks INDEXED BY tasks_urgent WHERE queue = ?1 AND coalesce(new_priority, priority) = ?2 AND key <= ?3
+              AND status IN (2, 5) AND coalesce(new_priority, priority) > 0 ORDER BY key, seq LIMIT ?4"
         );
-        self.conn.query_all(sql, params![self.queue.id, self.now.as_millis(), sql_int(BATCH)], Head::read)
+        let mut tasks = Vec::new();
+        for priority in (1..=9).rev() {
+            let params = [self.queue.id, priority, self.now.as_millis(), sql_int(BATCH - tasks.len())];
+            tasks.extend(self.conn.query_all(sql, params, Head::read)?);
+        }
+        Ok(tasks)
     }
 
     /// Returns the task with an id, unless its retention is over.
