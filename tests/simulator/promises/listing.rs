@@ -35,7 +35,13 @@ fn keys(run: &Run, ledger: &Ledger, tasks: &[Unfinished<'_>]) -> Vec<Violation> 
             run.versions_of(call.function.id).all(|function| function.unique().is_none_or(|own| own == mode));
         task.unique_key.clone().filter(|_| has_mode)
     };
-    let owned_unique_key = |task: Unfinished<'_>| key_in(Mode::Finished, task).filter(|_| !task.0.cancel_requested);
+    // A transaction's workflow may follow one that is ending, but does not start before that has ended.
+    let may_follow = |(task, call): Unfinished<'_>| {
+        let is_unstarted = matches!(task.status, Status::Waiting | Status::Delayed) && task.waits_for.is_none();
+        call.origin == Origin::Transaction && call.function.is_workflow() && is_unstarted
+    };
+    let owned_unique_key =
+        |task: Unfinished<'_>| key_in(Mode::Finished, task).filter(|_| !task.0.cancel_requested && !may_follow(task));
     let running_key = |task: Unfinished<'_>| {
         key_in(Mode::Latest, task).filter(|_| matches!(task.0.status, Status::Running | Status::Queued))
     };

@@ -29,9 +29,9 @@ async fn status<T>(task: &Handle<T>) -> Status {
 
 #[tokio::test]
 async fn a_new_workflow_follows_one_that_has_returned_and_gets_the_signals() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
     for mode in [UniqueMode::UntilFinished, UniqueMode::Latest] {
         for delay in [Duration::ZERO, HOUR / 4] {
-            let f = Fixture::new().await;
             let old = shift::enqueue(false).unique_mode(mode).await?;
             let _ = f.drain().await;
             let mut new = Vec::new();
@@ -43,10 +43,10 @@ async fn a_new_workflow_follows_one_that_has_returned_and_gets_the_signals() -> 
             }
             assert_eq!(new[1].merged_into().await?.as_ref(), Some(new[0].id()), "{mode:?} {delay:?}");
 
-            let _ = f.advance(HOUR / 2).await;
+            f.advance(HOUR / 2).await;
             let _ = f.drain().await;
             assert_eq!([status(&old).await, status(&new[0]).await], [Status::Waiting; 2], "{mode:?} {delay:?}");
-            let _ = f.advance(HOUR).await;
+            f.advance(HOUR).await;
             let _ = f.drain().await;
             assert_eq!([old.result(TIMEOUT).await?, new[0].result(TIMEOUT).await?], [0, 1]);
         }
@@ -56,8 +56,8 @@ async fn a_new_workflow_follows_one_that_has_returned_and_gets_the_signals() -> 
 
 #[tokio::test]
 async fn one_transaction_replaces_a_workflow_and_signals_the_new_one() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
     for mode in [UniqueMode::UntilFinished, UniqueMode::Latest] {
-        let f = Fixture::new().await;
         let old = shift::enqueue(true).unique_mode(mode).await?;
         let _ = f.drain().await;
         let mut tx = f.begin().await;

@@ -105,10 +105,11 @@ impl KeyQuery {
     }
 
     /// Like [`Self::start`], but a workflow comes before its successor, unless it is being cancelled.
-    fn start_for_handle(self) -> Lookup {
+    /// `is_workflow` is true if the caller knows that the task is one.
+    pub(crate) fn start_for_handle(self, is_workflow: bool) -> Lookup {
         Box::pin(async move {
             // A declaration does not say whether its task is a workflow, but the record does.
-            let is_workflow = self.def.workflow;
+            let is_workflow = is_workflow || self.def.workflow;
             let may_be_workflow = is_workflow || self.def.is_declaration;
             let mut found = self.start().await?;
             if let [_, earlier] = &found[..]
@@ -143,7 +144,7 @@ impl<T: Task> Future for KeyLookup<T> {
     type Output = Result<Option<Handle<T::Output>>, StoreError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let lookup = self.lookup.take().unwrap_or_else(|| self.query.clone().start_for_handle());
+        let lookup = self.lookup.take().unwrap_or_else(|| self.query.clone().start_for_handle(false));
         poll_or_keep(lookup, &mut self.lookup, cx).map_ok(|found| found.into_iter().next().map(Handle::of))
     }
 }

@@ -188,9 +188,8 @@ impl EncodedSignal {
         match &self.recipient {
             Recipient::Id(client, id) => self.send_to(client, id).await,
             Recipient::Key(query) => {
-                // The last task is the oldest. A successor must not take the signal that the running workflow waits
-                // for.
-                let handle = query.clone().start().await?.pop().ok_or_else(|| self.recipient.not_found())?;
+                let found = query.clone().start_for_handle(true).await?;
+                let handle = found.first().ok_or_else(|| self.recipient.not_found())?;
                 self.send_to(handle.client(), handle.id()).await
             }
         }
