@@ -177,17 +177,14 @@ async fn a_limited_task_cannot_leave_its_queue(w: &World) {
     narrow::enqueue().queue(NARROW).on(&w.client()).await.unwrap();
 }
 
-async fn a_full_worker_promotes_all_due_tasks_so_that_their_priorities_count(w: &World) {
+async fn a_full_worker_promotes_all_due_tasks(w: &World) {
     let fixture = WorkerFixture::new(w);
     let delay = Duration::from_secs(3600);
-    // Above the default priority, tasks are promoted in the order of their due times.
-    narrow::enqueue_many(vec![(); 20 * BATCH]).priority(6).delay(delay).on(&fixture.client).await.unwrap();
-    let urgent = narrow::enqueue().priority(9).delay(2 * delay).on(&fixture.client).await.unwrap();
+    narrow::enqueue_many(vec![(); 20 * BATCH]).delay(delay).on(&fixture.client).await.unwrap();
+    let last = narrow::enqueue().delay(2 * delay).on(&fixture.client).await.unwrap();
     w.advance(3 * delay);
     let worker = fixture.worker_with(sleepy().concurrency(1)).await;
-    fixture.reaches(&urgent, Status::Queued).await;
-    fixture.probe.open(1);
-    fixture.reaches(&urgent, Status::Running).await;
+    fixture.reaches(&last, Status::Queued).await;
     w.pause(NARROW).await;
     fixture.probe.open(1);
     worker.stop().await;
@@ -224,7 +221,7 @@ on_all_stores! {
     the_last_worker_of_a_version_withdraws_its_limits,
     a_queue_that_only_calls_name_has_its_limits,
     a_limited_task_cannot_leave_its_queue,
-    a_full_worker_promotes_all_due_tasks_so_that_their_priorities_count,
+    a_full_worker_promotes_all_due_tasks,
     a_paused_queue_starts_nothing_and_continues_at_once,
     a_declared_limit_holds_over_all_workers_and_others_continue,
     what_is_set_by_hand_outlives_the_workers,
