@@ -5,8 +5,8 @@ cd "$(dirname "$0")/../.."
 source tests/common.sh
 export DTQ_TEST_SIZE=full
 
-PARTS=(lints docs api features packaging tools costs full-sizes models fuzz simulator swarm topologies postgres postgres-outbox
-    postgres-servers pgbouncer servers oldest-rust oldest-dependencies windows)
+PARTS=(lints docs api features packaging tools costs bounds full-sizes models fuzz simulator swarm topologies postgres
+    postgres-outbox postgres-servers pgbouncer servers oldest-rust oldest-dependencies windows)
 # The programs of the basic tier that run on each store.
 BASIC=conformance,runtime,workflows
 installed="$PWD/target/test-tools"
@@ -108,6 +108,18 @@ costs() {
     cargo test-standard --locked --quiet --test allocations
     step "instructions of the server"
     run_tests extended instructions:: --nocapture
+}
+
+# Unlike the tests, this needs a machine that has nothing else to do.
+bounds() {
+    local status=0
+    step "bounds on real time"
+    need_postgres
+    cargo build --locked --quiet --profile test --workspace --features standard,web --bin bench --example hello
+    for store in sqlite postgres redis; do
+        "${CARGO_TARGET_DIR:-target}/debug/bench" --store "$store" --phase bounds || status=$?
+    done
+    return $status
 }
 
 # `postgres` and `models` cover the tests that are skipped here.

@@ -60,5 +60,7 @@ async fn run_phases(options: &Options, runs: &[Args]) -> anyhow::Result<()> {
     }
     let lost: usize = lines.iter().map(|line| line.lost).sum();
     anyhow::ensure!(lost == 0, "{lost} tasks were lost");
+    let slow = Vec::from_iter(lines.iter().filter(|line| line.exceeds_bound()).map(|line| line.phase));
+    anyhow::ensure!(slow.is_empty(), "these exceed their bounds, unless the machine was busy: {}", slow.join(", "));
     Ok(())
 }

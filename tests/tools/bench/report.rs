@@ -55,6 +55,11 @@ impl Line {
         self.tasks == 0 || self.figures.contains_key("p50_ms")
     }
 
+    /// True when the line has a bound, and its median exceeds it.
+    pub(crate) fn exceeds_bound(&self) -> bool {
+        self.figure("bound_ms").is_some_and(|bound| self.figure("p50_ms") > Some(bound))
+    }
+
     /// Adds a result, if it was measured.
     pub(crate) fn with(mut self, name: &'static str, value: impl Into<Option<f64>>) -> Self {
         // Three digits are enough, because more would not repeat from run to run.
@@ -120,6 +125,13 @@ pub(crate) fn print_table(lines: &[Line]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_median_above_its_bound_exceeds_it() {
+        let line = || Line::new("phase", &crate::options::tests::defaults(), 1, Duration::ZERO).with("p50_ms", 251.0);
+        let lines = [line(), line().with("bound_ms", 251.0), line().with("bound_ms", 250.0)];
+        assert_eq!(lines.map(|line| line.exceeds_bound()), [false, false, true]);
+    }
 
     #[test]
     fn a_percentile_is_a_value_that_was_measured() {

@@ -75,6 +75,33 @@ impl Setting {
         }
     }
 
+    /// The port at which clients reach a single server.
+    pub(crate) fn port(&self) -> Option<u16> {
+        match self {
+            Self::Postgres { line: Some(line), .. } | Self::Redis { line: Some(line), .. } => Some(line.port()),
+            Self::Postgres { server, .. } => Some(server.port()),
+            Self::Redis { server, .. } => Some(server.port()),
+            Self::Sqlite { .. } | Self::Cluster(_) => None,
+        }
+    }
+
+    /// Lets a single server crash, and starts it again after `down`.
+    pub(crate) fn restart(&mut self, down: std::time::Duration) -> anyhow::Result<()> {
+        match self {
+            Self::Postgres { server, .. } => {
+                server.stop()?;
+                std::thread::sleep(down);
+                server.start_again()
+            }
+            Self::Redis { server, .. } => {
+                server.kill()?;
+                std::thread::sleep(down);
+                server.start_again()
+            }
+            Self::Sqlite { .. } | Self::Cluster(_) => anyhow::bail!("a restart needs a single server"),
+        }
+    }
+
     /// The resources that the store has used.
     pub(crate) fn usage(&self) -> anyhow::Result<Usage> {
         match self {

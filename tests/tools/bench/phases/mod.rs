@@ -1,5 +1,6 @@
 //! The phases. Each creates its store, measures, and checks every task.
 
+mod bounds;
 mod cluster;
 mod delayed;
 mod everyday;
@@ -37,7 +38,7 @@ const QUIET: Duration = Duration::from_secs(2);
 /// The phases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Phase {
-    /// Every phase except `cluster`, `simulation` and `outbox`
+    /// Every phase except `cluster`, `simulation`, `outbox` and `bounds`
     All,
     /// Enqueue one task after the other
     Single,
@@ -88,6 +89,8 @@ pub(crate) enum Phase {
     /// Tasks in Postgres transactions: the commit rate, the time from commit to start, and the memory of a relay with a
     /// backlog
     Outbox,
+    /// How long wake-ups, cancellations, recoveries and shutdowns take; fails if one exceeds its bound
+    Bounds,
 }
 
 /// The selected phases, each once.
@@ -95,7 +98,7 @@ pub(crate) fn chosen(asked: &[Phase]) -> Vec<Phase> {
     let all = asked.contains(&Phase::All);
     let wanted = |phase: &Phase| match phase {
         Phase::All => false,
-        Phase::Cluster | Phase::Simulation | Phase::Outbox => asked.contains(phase),
+        Phase::Cluster | Phase::Simulation | Phase::Outbox | Phase::Bounds => asked.contains(phase),
         _ => all || asked.contains(phase),
     };
     Phase::value_variants().iter().copied().filter(wanted).collect()
@@ -127,6 +130,7 @@ pub(crate) async fn run(phase: Phase, args: &Args) -> anyhow::Result<Vec<Line>> 
         Phase::WaitingWorkflows => workflows::waiting(args, &setting).await,
         Phase::Memory => memory::run(args, &setting).await,
         Phase::Outbox => outbox::run(args, &setting).await,
+        Phase::Bounds => bounds::run(args, setting).await,
         Phase::Cluster => cluster::run(args).await,
         Phase::Simulation => simulation::run(args, &setting).await,
     }
