@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use dtq::Client;
-use dtq::store::{ActionOutcome, BATCH, EnqueueOutcome, PruneReport, PruneRequest, Report, Settlement, Transition};
+use dtq::store::{
+    ActionOutcome, AdvanceRequest, BATCH, EnqueueOutcome, PruneReport, PruneRequest, Report, Settlement, Transition,
+};
 use dtq::types::{AuditAction, Status, TaskId};
-use dtq_tests::{TaskBuilder, World, existing, on_all_stores, queue, task};
+use dtq::{Client, ResultError};
+use dtq_tests::{TaskBuilder, World, existing, failure, on_all_stores, queue, task};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -155,25 +157,108 @@ async fn records_below_the_minimum_age_stay_and_block_no_older_one(w: &World) {
     assert_eq!(w.store().prune(request).await.unwrap().report.tasks, 1);
 }
 
-async fn logs_count_towards_the_size(w: &World) {
-    for succeeds in [true, false] {
-        let running = w.running(task("a").no_dead_letter()).await;
-        let lines = vec!["x".repeat(SIZE as usize / 4); 4];
-        let lease = running.lease.clone();
-        let report = Report { lease, progress: None, lines, offset: 0, continues_log: false, checkpoint: None };
-        w.store().report(vec![report]).await.unwrap();
-        if succeeds {
-            w.succeed(&running).await;
-        } else {
-            w.fail(&running).await;
+/// What a task can store, apart from its payload.
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Part {
+    Result,
+    Log,
+    Checkpoint,
+    History,
+    Failures,
+    Metadata,
+}
+
+/// Lets a task succeed that has stored about [`SIZE`] bytes in one part.
+async fn succeeded_with(w: &World, mut task: TaskBuilder, part: Part) -> TaskId {
+    let quarter = "x".repeat(SIZE as usize / 4);
+    let json = format!("{:?}", quarter.repeat(4));
+    if part == Part::Metadata {
+        task = ["a", "b", "c", "d"].into_iter().fold(task, |task, name| task.meta(name, &quarter));
+    }
+    let mut running = w.running(task).await;
+    let lease = running.lease.clone();
+    let report = Report { lease, progress: None, lines: vec![], offset: 0, continues_log: false, checkpoint: None };
+    match part {
+        Part::Log => drop(w.store().report(vec![Report { lines: vec![quarter; 4], ..report }]).await.unwrap()),
+        Part::Checkpoint => {
+            w.store().report(vec![Report { checkpoint: Some(json.clone().into()), ..report }]).await.unwrap();
+        }
+        Part::History => {
+            let advance = AdvanceRequest {
+                lease: report.lease,
+                read: Default::default(),
+                writes: 0,
+                handled_signals: 0,
+                has_unreadable_signals: false,
+                unless_cancelled: false,
+                closes_after: None,
+                milestone: None,
+                entry: serde_json::from_str(&json).unwrap(),
+                tasks: Vec::new(),
+                replace: None,
+            };
+            assert!(w.store().advance(advance).await.unwrap());
+        }
+        Part::Failures => {
+            for _ in 0..10 {
+                w.settle(&running, Transition::Retry { delay: Duration::ZERO, failure: failure(&quarter[..1000]) })
+                    .await;
+                running = w.claim_one().await;
+            }
+        }
+        Part::Result | Part::Metadata => {}
+    }
+    w.settle(
+        &running,
+        Transition::Succeeded { result: Some(if part == Part::Result { json } else { "7".into() }.into()) },
+    )
+    .await;
+    running.lease.task_id
+}
+
+async fn everything_that_a_task_stores_counts(w: &World) {
+    for part in [Part::Result, Part::Log, Part::Checkpoint, Part::History, Part::Failures, Part::Metadata] {
+        let id = succeeded_with(w, task("a"), part).await;
+        let pruned = prune(w, SIZE / 2).await;
+        assert_eq!((pruned.tasks, pruned.freed_bytes / SIZE, pruned.kept_bytes), (1, 1, 0), "{part:?}");
+        assert!(w.get(&id).await.is_none());
+    }
+}
+
+async fn the_log_of_a_failed_task_counts(w: &World) {
+    let running = w.running(task("a").no_dead_letter()).await;
+    let (lease, lines) = (running.lease.clone(), vec!["x".repeat(SIZE as usize / 4); 4]);
+    let report = Report { lease, progress: None, lines, offset: 0, continues_log: false, checkpoint: None };
+    w.store().report(vec![report]).await.unwrap();
+    w.fail(&running).await;
+    assert_eq!(prune(w, SIZE / 2).await.freed_bytes / SIZE, 1);
+}
+
+async fn a_task_with_a_key_keeps_nothing_large(w: &World) {
+    for part in [Part::Result, Part::Log, Part::Checkpoint, Part::History] {
+        let call = || task("a").key(format!("{part:?}"));
+        let id = succeeded_with(w, call(), part).await;
+        let pruned = prune(w, SIZE / 2).await;
+        assert_eq!((pruned.tasks, pruned.freed_bytes / SIZE, pruned.kept_bytes), (1, 1, 0), "{part:?}");
+
+        let record = w.record(&id).await;
+        assert!(record.log.is_empty() && record.checkpoint.is_none(), "{part:?}");
+        assert!(w.store().history(&id, &Default::default()).await.unwrap().entries.is_empty());
+        assert_eq!(w.enqueue_again(call()).await, existing(&id));
+        match w.client().handle::<serde_json::Value>(id).result(MINUTE).await {
+            Ok(small) => assert_eq!((small, part == Part::Result), (7.into(), false)),
+            Err(error) => {
+                assert!(part == Part::Result && matches!(error, ResultError::ResultExpired { .. }), "{error}");
+            }
         }
     }
-    let pruned = prune(w, 3 * SIZE / 2).await;
-    assert_eq!((pruned.tasks, pruned.freed_bytes / SIZE, pruned.kept_bytes / SIZE), (1, 1, 1));
+    assert_eq!(w.tasks().status(Status::Succeeded).count().await.unwrap(), 4);
 }
 
 on_all_stores! {
-    logs_count_towards_the_size,
+    everything_that_a_task_stores_counts,
+    the_log_of_a_failed_task_counts,
+    a_task_with_a_key_keeps_nothing_large,
     records_go_in_the_order_in_which_their_retention_ends,
     dead_letters_and_unfinished_tasks_stay,
     records_of_all_statuses_share_one_order,

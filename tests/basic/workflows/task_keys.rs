@@ -169,7 +169,36 @@ async fn the_refusal_of_a_detached_task_is_in_the_history_and_the_log(w: &World)
     worker.stop().await;
 }
 
+#[dtq::task(idempotency_key = "report-{size}")]
+async fn flow_report(flow: &Flow, size: usize) -> Result<serde_json::Value, TaskError> {
+    flow.run(step_note::enqueue("x".repeat(300))).await?;
+    Ok("x".repeat(size).into())
+}
+
+#[dtq::task]
+async fn flow_with_report(flow: &Flow, size: usize) -> Result<serde_json::Value, TaskError> {
+    Ok(flow.run(flow_report::enqueue(size)).await?)
+}
+
+async fn a_step_gets_the_small_result_of_a_pruned_task_and_an_error_for_a_large_one(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    for size in [1, 1000] {
+        let report = flow_report::enqueue(size).on(&fixture.client).await.unwrap();
+        report.result(TIMEOUT).await.unwrap();
+        fixture.client.queue("default").prune(0, "").await.unwrap();
+        assert_eq!(steps(&fixture, report.id()).await.len(), 0);
+    }
+    let small = flow_with_report::enqueue(1).on(&fixture.client).await.unwrap();
+    assert_eq!(small.result(TIMEOUT).await.unwrap(), "x");
+    let large = flow_with_report::enqueue(1000).on(&fixture.client).await.unwrap();
+    assert!(dead_letter(&fixture, &large).await.contains("its result was pruned"));
+    assert_eq!(fixture.probe.notes().len(), 2);
+    worker.stop().await;
+}
+
 on_all_stores! {
+    a_step_gets_the_small_result_of_a_pruned_task_and_an_error_for_a_large_one,
     the_refusal_of_a_detached_task_is_in_the_history_and_the_log,
     a_workflow_moves_a_unique_task,
     a_step_that_another_task_has_done_ends_as_that_task_did,

@@ -52,7 +52,8 @@ macro_rules! head {
     () => {
         "seq, status, key, token, settled, attempt, priority, started_at, enqueued_at, max_attempts, timeout_ms,
          retention_ms, dead_letter, ttl_ms, cancel_reason, worker, keyed, flags, requeued_at, ttl_from, max_crashes,
-         new_priority, crashes, length(payload) AS payload_len, coalesce(length(result), 0) AS result_len"
+         new_priority, crashes, length(payload) AS payload_len, coalesce(length(result), 0) AS result_len, prunable,
+         coalesce(length(meta), 0) + coalesce(length(on_failure), 0) AS options_len"
     };
 }
 /// The columns of a [`Head`] and a [`Body`]. A large payload is left out, because a claim may read many more rows
@@ -376,6 +377,10 @@ pub(crate) struct Head {
     pub(crate) crashes: u32,
     pub(crate) payload_len: u64,
     pub(crate) result_len: u64,
+    /// The length of its metadata and its `on_failure` task.
+    pub(crate) options_len: u64,
+    /// The bytes that pruning its record frees, or 0.
+    pub(crate) prunable: u64,
 }
 
 /// The name, payload, group, metadata and deadline of a task.
@@ -394,6 +399,17 @@ impl Head {
     /// Returns the size of the payload and the result, which SQLite copies whenever the row changes.
     pub(crate) fn size(&self) -> usize {
         usize::try_from(self.payload_len + self.result_len).unwrap_or(usize::MAX)
+    }
+
+    /// Returns true if the task may have rows in `attempts`.
+    pub(crate) fn may_have_attempts(&self) -> bool {
+        // Only failed attempts are recorded. After one, the attempt number has increased or the task is retrying,
+        // unless a service refused a call, or a workflow has made progress since.
+        self.attempt > 1
+            || self.status == Status::Retrying
+            || self.was_requeued()
+            || self.flags.has_failures()
+            || self.flags.is_started_workflow()
     }
 
     /// Reads the columns of [`head!`].
@@ -422,6 +438,8 @@ impl Head {
             crashes: count_at(row, col!("crashes"))?,
             payload_len: row.get(col!("payload_len"))?,
             result_len: row.get(col!("result_len"))?,
+            options_len: row.get(col!("options_len"))?,
+            prunable: u64::try_from(row.get::<i64>(col!("prunable"))?).unwrap_or(0),
         })
     }
 

@@ -17,8 +17,11 @@ pub const DEFAULT_RETENTION_SIZE: u64 = 512 << 20;
 /// The approximate size of a record without its payload and its result, in bytes. Postgres needs more.
 pub const RECORD_OVERHEAD: u64 = 150;
 
-/// Pruning leaves the payload of a task with a key if it has at most this many bytes.
+/// Pruning leaves this many bytes to a task with a key, see [`AdminStore::prune`].
 pub const SMALL_PAYLOAD: u32 = 256;
+
+/// What replaces the result of a task with a key when it is pruned.
+pub const PRUNED_RESULT: &[u8] = br#"{"$pruned":true}"#;
 
 /// The operations that find tasks by their keys, act on them by hand, and control queues.
 #[async_trait]
@@ -50,8 +53,12 @@ pub trait AdminStore: Send + Sync {
     /// Deletes records of finished tasks while they use more than [`PruneRequest::keep`] bytes, starting with those
     /// that expire soonest. One call deletes about a thousand at most. No event.
     ///
-    /// The record of a task with a key stays, because duplicate calls need it. Only its payload is pruned, if that is
-    /// larger than [`SMALL_PAYLOAD`], and is replaced with the JSON string `"pruned:<hash>"`.
+    /// The size of a record includes its metadata, its failures and its *details*: the progress, the log, the
+    /// checkpoint and the history.
+    ///
+    /// The record of a task with a key stays, because duplicate calls need it. Pruning deletes its details, replaces
+    /// its payload with the JSON string `"pruned:<hash>"`, and replaces a result of more than [`SMALL_PAYLOAD`] bytes
+    /// with [`PRUNED_RESULT`]. Only these parts count, and only if together they exceed [`SMALL_PAYLOAD`].
     ///
     /// Dead letters are not pruned. Neither are requeued tasks or unsuccessful child workflows, because a workflow may
     /// still need them.

@@ -1,13 +1,14 @@
 -- Deletes what has reached the end of its retention, and prunes records before that.
 
-CREATE FUNCTION delete_details(_ids bigint[]) RETURNS void LANGUAGE plpgsql AS $$
+-- With `_keeps_records`, the rows that lead to the tasks stay.
+CREATE FUNCTION delete_details(_ids bigint[], _keeps_records boolean DEFAULT false) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _workflow bigint;
 BEGIN
     WITH deleted AS (DELETE FROM reports WHERE task = ANY (_ids) RETURNING task, log_end)
     DELETE FROM log_chunks WHERE task = ANY (ARRAY(SELECT task FROM deleted WHERE log_end > 0));
-    DELETE FROM parents WHERE task = ANY (_ids);
-    DELETE FROM merged_calls WHERE owner = ANY (_ids);
+    DELETE FROM parents WHERE task = ANY (_ids) AND NOT _keeps_records;
+    DELETE FROM merged_calls WHERE owner = ANY (_ids) AND NOT _keeps_records;
     FOR _workflow IN DELETE FROM workflows WHERE task = ANY (_ids) RETURNING task LOOP
         DELETE FROM history WHERE task = _workflow;
         -- A locked step is just ending in another queue.
@@ -178,8 +179,8 @@ BEGIN
                     (SELECT delete_at FROM prunable_records(_queue.id, '-infinity') LIMIT 1));
 END $$;
 
--- Frees a batch of finished records while they exceed `keep` bytes. A task with a key loses only its payload, because
--- duplicate calls need its record.
+-- Frees a batch of finished records while they exceed `keep` bytes. A task with a key keeps its row, because
+-- duplicate calls need it.
 CREATE FUNCTION prune(_queue queues, _request jsonb) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz;
@@ -190,6 +191,7 @@ DECLARE
     _freed bigint := 0;
     _tasks int := 0;
     _ids bigint[] := '{}';
+    _with_keys bigint[] := '{}';
     _task record;
 BEGIN
     IF _before <= _keep OR NOT may_delete(_queue) THEN
@@ -219,13 +221,16 @@ BEGIN
         IF _task.has_key THEN
             UPDATE tasks
             SET payload = convert_to(format('"pruned:%s"', lpad(to_hex(payload_hash), 16, '0')), 'UTF8'),
+                result = CASE WHEN length(result) > small_payload() THEN '{"$pruned":true}' ELSE result END,
                 is_pruned = true, prunable_bytes = NULL
             WHERE id = _task.id;
             PERFORM record_change(lock_task(_task.id), _event => NULL, _prunable_bytes => -_task.prunable_bytes);
+            _with_keys := _with_keys || _task.id;
         ELSE
             _ids := _ids || _task.id;
         END IF;
     END LOOP;
+    PERFORM delete_details(_with_keys, _keeps_records => true);
     UPDATE cleanups SET pruned_at = _now, pruned_from = _first WHERE queue = _queue.id;
     IF NOT delete_in_batches(_queue, _ids) THEN
         SELECT _tasks - count(*) FILTER (WHERE delete_at > _now), _freed - sum(prunable_bytes) INTO _tasks, _freed

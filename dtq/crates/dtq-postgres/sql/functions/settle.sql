@@ -160,9 +160,7 @@ BEGIN
             settled_lease = tasks.lease, settled_as = 'succeeded',
             lease = NULL, lease_until = NULL, failing_since = NULL,
             prunable_bytes = CASE WHEN requeues = 0 AND retention_ms > 0
-                                  THEN prunable_size(tasks.id, has_report,
-                                                     coalesce(idempotency_key, unique_key) IS NOT NULL,
-                                                     payload, _results[ordinality]) END
+                                  THEN prunable_size(tasks, _results[ordinality]) END
         FROM jsonb_populate_recordset(NULL::settlement, _settlements) WITH ORDINALITY AS own, LATERAL (
             SELECT ctid FROM tasks
             WHERE id = id_of(own.id) AND (public_id, lease, attempt) = (own.id, own.lease, own.attempt)

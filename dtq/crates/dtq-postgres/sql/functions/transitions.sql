@@ -134,19 +134,26 @@ BEGIN
     _task.failures := last_items(_task.failures || _failure, max_failures());
 END $$;
 
-CREATE FUNCTION log_size(_task bigint) RETURNS bigint LANGUAGE plpgsql STABLE AS $$
+-- Returns the size of a task's progress, checkpoint, log and history. A row and its index entry take about 100 bytes.
+CREATE FUNCTION size_of_details(_task bigint) RETURNS bigint LANGUAGE plpgsql STABLE AS $$
 BEGIN
-    RETURN coalesce((SELECT least(log_end, kept_log_bytes()) FROM reports WHERE task = _task), 0);
+    RETURN coalesce(sum(bytes + 100), 0) FROM (
+        SELECT coalesce(octet_length(progress::text), 0) + coalesce(length(checkpoint), 0) FROM reports
+        WHERE task = _task
+        UNION ALL SELECT octet_length(content) FROM log_chunks WHERE task = _task
+        UNION ALL SELECT octet_length(entry) FROM history WHERE task = _task) AS details (bytes);
 END $$;
 
--- Returns how many bytes `prune` can free, or NULL for none.
--- A task with a key loses only its payload, because a duplicate call needs its record. The rest of a row, its index
--- entries and the free space around them take about 700 bytes.
-CREATE FUNCTION prunable_size(_task bigint, _has_report boolean, _has_key boolean, _payload bytea, _result bytea)
-RETURNS bigint STABLE
-RETURN CASE WHEN NOT _has_key THEN length(_payload) + coalesce(length(_result), 0) + 700
-                                   + CASE WHEN _has_report THEN log_size(_task) ELSE 0 END
-            WHEN length(_payload) > small_payload() THEN length(_payload) END;
+-- Returns how many bytes `prune` can free, or NULL for none. See `AdminStore::prune`.
+-- The rest of a row, its index entries and the free space around them take about 700 bytes.
+CREATE FUNCTION prunable_size(_task tasks, _result bytea) RETURNS bigint STABLE
+RETURN nullif(greatest(
+    length(_task.payload) + CASE WHEN _task.has_report OR _task.workflow THEN size_of_details(_task.id) ELSE 0 END
+    + CASE WHEN coalesce(_task.idempotency_key, _task.unique_key) IS NULL
+           THEN 700 + coalesce(length(_result), 0)
+                + octet_length(concat(_task.metadata, _task.on_failure, _task.failures))
+           WHEN length(_result) > small_payload() THEN length(_result) ELSE 0 END,
+    small_payload()), small_payload());
 
 -- Returns true if the record must outlast its retention, because a requeue of its workflow may need it. See `KeptStep`.
 CREATE FUNCTION is_kept_step(_task tasks, _status status) RETURNS boolean IMMUTABLE
@@ -171,7 +178,7 @@ BEGIN
         _task.delete_at := greatest(_task.delete_at, _task.finished_at + dead_letter_retention());
     ELSIF _task.requeues = 0 AND _task.retention_ms > 0 THEN
         -- A requeued task is never pruned, because a workflow may need it. See `AdminStore::prune`.
-        _task.prunable_bytes := prunable_size(_task.id, _task.has_report, _has_key, _task.payload, _task.result);
+        _task.prunable_bytes := prunable_size(_task, _task.result);
     END IF;
     PERFORM set_status(_task, _status, _status::text);
     IF _task.is_step OR _task.is_shared THEN

@@ -30,7 +30,7 @@ local attempt = {}
 function attempt.finish(q, task, status, result)
   if task.record.damaged then reports.recover(q, task) end
   local retention, size = tasks.write_finished(q, task, status, result)
-  finished.add(q, task, status, retention, size)
+  finished.add(q, task, status, retention, size, result)
   transfers.cancel_orphans(q, task)
   reports.finish(q, task, retention)
   local is_dropped = status == 'cancelled' and task.record.dropped

@@ -7,7 +7,7 @@
 -- and their ids, such as `412@1796025140500 5-1796025140123-0 5-1796025140123-1`. The counter `retained` is the sum of
 -- the sizes.
 --
--- Pruning deletes a record. If the task has a key, it deletes only the payload, because duplicate calls need the rest.
+-- Pruning deletes a record. If the task has a key, it leaves what duplicate calls need: see `AdminStore::prune`.
 
 local queue = require('queue')
 local reports = require('reports')
@@ -25,8 +25,9 @@ local MAX_UNREAD = 16384
 -- The storage overhead of a record, in bytes.
 local OVERHEAD = 64
 
--- A task with a key keeps a payload of up to this many bytes, as `SMALL_PAYLOAD` in Rust.
+-- As in Rust.
 local SMALL_PAYLOAD = 256
+local PRUNED_RESULT = '{"$pruned":true}'
 
 local finished = {}
 
@@ -38,8 +39,15 @@ local function has_key(task) return task.options.idempotency_key or task.options
 
 -- A workflow may need the record of a task that was requeued, and that of a child workflow that did not succeed.
 local function is_prunable(task, status)
-  if status == 'dead_lettered' or task.options.requeued or tasks.is_kept_step(task, status) then return false end
-  return not has_key(task) or #task.payload > SMALL_PAYLOAD
+  return not (status == 'dead_lettered' or task.options.requeued or tasks.is_kept_step(task, status))
+end
+
+-- Returns how many bytes pruning frees. `size`: the length of the record.
+local function prunable_size(q, task, size, result)
+  if not has_key(task) then return size + reports.size(q, task) + OVERHEAD end
+  local bytes = #task.payload + reports.size(q, task)
+  if result and #result > SMALL_PAYLOAD then bytes = bytes + #result end
+  return bytes > SMALL_PAYLOAD and bytes or 0
 end
 
 -- Returns when the retention of a finished task ends.
@@ -74,11 +82,11 @@ local function add(q, key, expiry, ids, bytes)
 end
 
 -- Called when a task finishes. `retention`: for how many ms its record is kept. `size`: the length of the record.
-function finished.add(q, task, status, retention, size)
+function finished.add(q, task, status, retention, size, result)
   if retention == 0 or status == 'dead_lettered' then return end
-  if not is_prunable(task, status) then return add(q, unprunable_key(q, status), q.now + retention, { task.id }, 0) end
-  local bytes = has_key(task) and #task.payload or size + reports.log_size(q, task) + OVERHEAD
-  add(q, prunable_key(q, status), q.now + retention, { task.id }, bytes)
+  local bytes = is_prunable(task, status) and prunable_size(q, task, size, result) or 0
+  local key = bytes > 0 and prunable_key(q, status) or unprunable_key(q, status)
+  add(q, key, q.now + retention, { task.id }, bytes)
 end
 
 -- Like `add`, for tasks without keys that succeeded and are kept. `size`: the total length of their records.
@@ -94,11 +102,9 @@ local function remove_batch(q, key, batch)
   return bytes
 end
 
--- Called before a finished task is requeued or deleted. Only the size of a whole batch is stored, so this subtracts the
--- task's payload as an estimate. The rest is subtracted with the batch's last task.
-function finished.remove(q, task)
-  if task.status == 'dead_lettered' then return end
-  local key = is_prunable(task, task.status) and prunable_key(q, task.status) or unprunable_key(q, task.status)
+-- Only the size of a whole batch is stored, so this subtracts the task's payload as an estimate. The rest is subtracted
+-- with the batch's last task.
+local function remove_from(q, key, task)
   local expiry = finished.expiry(task)
   for _, batch in ipairs(redis.call('ZRANGEBYSCORE', key, expiry, expiry)) do
     local first, last = string.find(batch .. ' ', ' ' .. task.id .. ' ', 1, true)
@@ -110,6 +116,12 @@ function finished.remove(q, task)
       return queue.count(q, 'retained', bytes)
     end
   end
+end
+
+-- Called before a finished task is requeued or deleted.
+function finished.remove(q, task)
+  if task.status == 'dead_lettered' then return end
+  for _, key in ipairs(keys_of(q, task.status)) do remove_from(q, key, task) end
 end
 
 -- Removes some batches whose records have expired by themselves. Returns their size in bytes, and whether more are
@@ -165,12 +177,16 @@ end
 local function prune_record(q, task)
   if has_key(task) then
     task.payload = tasks.pruned_payload(task)
+    if task.result and #task.result > SMALL_PAYLOAD then
+      task.result = PRUNED_RESULT
+      task.record.result = #PRUNED_RESULT
+    end
     tasks.rewrite_finished(q, task)
     add(q, unprunable_key(q, task.status), finished.expiry(task), { task.id }, 0)
   else
     tasks.delete_finished(q, task)
-    reports.delete(q, task)
   end
+  reports.delete(q, task)
 end
 
 -- Prunes the records of a batch. Returns their number.

@@ -22,11 +22,23 @@ local function keys_of(q, id) return q.root .. 'reports:' .. id, q.root .. 'log:
 -- Returns the number at the start of a chunk or of the `log` field, or 0.
 local function position_of(text) return tonumber(string.match(text or '', '^%d+')) or 0 end
 
--- Returns the approximate size of a task's log.
-function reports.log_size(q, task)
-  if not flags.has(task, flags.LOG) then return 0 end
-  local key = keys_of(q, task.id)
-  return math.min(position_of(redis.call('HGET', key, 'log')), KEPT_BYTES)
+local function list_size(key)
+  local bytes = 0
+  -- A key that another program has overwritten must not keep its task from finishing.
+  for _, item in ipairs(redis.pcall('LRANGE', key, 0, -1)) do bytes = bytes + #item end
+  return bytes
+end
+
+-- Returns the approximate size of a task's progress, checkpoint, log and history.
+function reports.size(q, task)
+  if not task.record.flags then return 0 end
+  local key, log = keys_of(q, task.id)
+  local bytes = 0
+  if flags.has(task, flags.REPORTS) then
+    bytes = redis.call('HSTRLEN', key, 'progress') + redis.call('HSTRLEN', key, 'checkpoint') + list_size(log)
+  end
+  if flags.has(task, flags.WORKFLOW_KEYS) then bytes = bytes + list_size(q.root .. 'history:' .. task.id) end
+  return bytes
 end
 
 -- Appends the chunk of a report to the log, unless an earlier copy of this call has done so.
@@ -157,7 +169,7 @@ function reports.drop_checkpoint(q, task)
   flags.clear(task, flags.CHECKPOINT)
 end
 
--- Called when a finished task is deleted.
+-- Called when a finished task is deleted or pruned.
 function reports.delete(q, task)
   each(q, task, 'DEL')
 end

@@ -84,7 +84,7 @@ end
 local function finish_keys(q, run, fields)
   for i = 1, #fields, 2 do
     local task = tasks.decode_finished(fields[i], fields[i + 1])
-    finished.add(q, task, 'succeeded', run.retention, #fields[i + 1])
+    finished.add(q, task, 'succeeded', run.retention, #fields[i + 1], task.result)
     keys.finish(q, task, 'succeeded', run.retention)
     -- A successor can be in the `failing` set without failures of its own, see `failing.pass_on`.
     failing.remove(q, task)

@@ -5,6 +5,7 @@ use std::marker::PhantomData;
 use std::ops::Deref;
 
 use dtq_core::internal::codec;
+use dtq_core::store::PRUNED_RESULT;
 use dtq_core::store::{ListOrder, SearchRange, StoreError, TaskSearch};
 use dtq_core::types::{Record, Status, TaskId};
 use serde::de::DeserializeOwned;
@@ -195,7 +196,8 @@ impl<T: Task> TaskRow<T> {
     /// Returns the result, or `None` unless the task has succeeded.
     ///
     /// # Errors
-    /// Returns an error if another version has stored an incompatible result, or if the key of a secret is missing.
+    /// Returns an error if another version has stored an incompatible result, if it was
+    /// [pruned](crate::Queue::prune), or if the key of a secret is missing.
     pub fn output(&self) -> Result<Option<T::Output>, DecodeError>
     where
         T::Output: DeserializeOwned,
@@ -203,7 +205,11 @@ impl<T: Task> TaskRow<T> {
         if self.record.status != Status::Succeeded {
             return Ok(None);
         }
-        self.decode(|| codec::decode_result(self.record.result.as_ref())).map(Some)
+        self.decode(|| match &self.record.result {
+            Some(result) if result == PRUNED_RESULT => Err("its result was pruned".to_owned()),
+            result => codec::decode_result(result.as_ref()),
+        })
+        .map(Some)
     }
 
     fn decode<V>(&self, decode: impl FnOnce() -> Result<V, String>) -> Result<V, DecodeError> {

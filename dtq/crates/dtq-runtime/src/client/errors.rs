@@ -245,8 +245,11 @@ pub enum ResultError {
         /// The name of the task, and the key.
         task: String,
     },
-    /// The task succeeded, but its result is not kept. With a retention of zero it is deleted at once.
-    #[error("task {id} succeeded, but its result is not available: its `retention` period has ended or is zero")]
+    /// The task succeeded, but its result was pruned or is not kept. With a retention of zero it is deleted at once.
+    #[error(
+        "task {id} succeeded, but its result is not available: it was pruned, or its `retention` period has ended or \
+         is zero"
+    )]
     #[non_exhaustive]
     ResultExpired {
         /// The task.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtq_core::internal::codec;
-use dtq_core::store::{ActionOutcome, StoreError};
+use dtq_core::store::{ActionOutcome, PRUNED_RESULT, StoreError};
 use dtq_core::types::{Progress, Record, Status, TaskId};
 use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;
@@ -263,6 +263,7 @@ enum Success {
 fn success_of(record: Record) -> Result<Success, ResultError> {
     let id = record.id.clone();
     match record.status {
+        Status::Succeeded if record.result.as_deref() == Some(PRUNED_RESULT) => Err(ResultError::ResultExpired { id }),
         Status::Succeeded => Ok(Success::Recorded { id, result: record.result }),
         status => Err(ResultError::NotSucceeded { id, status, failure: record.last_failure().cloned() }),
     }

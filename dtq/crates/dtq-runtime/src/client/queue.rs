@@ -149,14 +149,15 @@ impl Queue {
         }
     }
 
-    /// Deletes the records of finished tasks, with their payloads and results, until about `keep` bytes of them
+    /// Deletes the records of finished tasks, with their logs and histories, until about `keep` bytes of them
     /// remain.
     ///
     /// The records that expire soonest are deleted first. Workers also prune automatically: see
     /// [`WorkerConfig::retention_size`](crate::WorkerConfig::retention_size).
     ///
-    /// A task that has an idempotency key or a unique key loses only its payload, so that duplicate calls still find
-    /// it. Dead letters, tasks that were requeued, and child workflows that did not succeed are not affected.
+    /// A task that has an idempotency key or a unique key keeps its status and a result of up to 256 bytes, so that
+    /// duplicate calls still find it. Dead letters, tasks that were requeued, and child workflows that did not succeed
+    /// are not affected.
     ///
     /// ```
     /// # async fn example(client: &dtq::Client) -> Result<(), Box<dyn std::error::Error>> {

@@ -1,75 +1,71 @@
 //! Keeps the records of finished tasks within [`WorkerConfig::retention_size`](super::WorkerConfig::retention_size).
 //!
-//! A worker prunes a queue each time it has added some records to it. So the cost grows with the work, and not with the
-//! number of workers. Tasks that expire or are cancelled in the backlog add records too, which an occasional check
-//! finds.
+//! Only the store knows the size of a record, so a worker prunes each queue in which it has settled tasks. Tasks that
+//! expire or are cancelled in the backlog add records too, which an occasional check finds.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeSet;
+use std::mem::take;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use bytes::Bytes;
 use dtq_core::internal::lock;
-use dtq_core::store::{PruneReply, PruneRequest, RECORD_OVERHEAD, Settlement, Store, Transition};
+use dtq_core::store::{PruneReply, PruneRequest, Settlement, Store};
 use dtq_core::types::QueueName;
 use tokio::sync::Notify;
 
-/// How many bytes of records a worker adds to a queue before it prunes it. With a small limit, it prunes after a
-/// quarter of that limit instead.
-const THRESHOLD: u64 = 256 * 1024;
-
-/// The minimum time between two rounds.
-const PAUSE: Duration = Duration::from_millis(500);
+/// The pause before each round.
+const PAUSE: Duration = Duration::from_secs(1);
 
 /// How often a worker prunes all of its queues, even idle ones.
 const CHECK_INTERVAL: Duration = Duration::from_secs(300);
 
-/// How long a new record is kept in any case, so that a waiting caller can read its result.
+/// How long a new record is kept, so that a waiting caller can read its result.
 const MIN_AGE: Duration = Duration::from_secs(5);
+
+/// Replaces [`MIN_AGE`] while the new records alone take more than twice the limit.
+const MIN_AGE_IN_SURGE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct Pruner {
     /// `None` for the default of the store.
     limit: Option<u64>,
-    threshold: u64,
-    /// The bytes that this worker has added to each queue since it last pruned it.
-    added: Mutex<HashMap<QueueName, u64>>,
+    /// The queues for the next round.
+    queues: Mutex<BTreeSet<QueueName>>,
     due: Notify,
 }
 
 impl Pruner {
     pub(crate) fn new(limit: Option<u64>) -> Self {
-        let threshold = limit.map_or(THRESHOLD, |limit| THRESHOLD.min(limit / 4));
-        Self { limit, threshold, added: Mutex::default(), due: Notify::new() }
+        Self { limit, queues: Mutex::default(), due: Notify::new() }
     }
 
-    /// Counts the records that settlements of one queue have added.
-    pub(crate) fn count(&self, settlements: &[Settlement]) {
-        if let Some(first) = settlements.first() {
-            self.add(first.delivery.lease.task_id.queue(), settlements.iter().map(record_size).sum());
+    /// Adds the queue of some settlements to the next round, if they may have left records.
+    pub(crate) fn note(&self, settlements: &[Settlement]) {
+        if let Some(kept) = settlements.iter().find(|settlement| !settlement.delivery.policy.retention.is_zero()) {
+            self.add(kept.delivery.lease.task_id.queue());
         }
     }
 
-    fn add(&self, queue: &QueueName, bytes: u64) {
-        let mut added = lock(&self.added);
-        let total = added.entry(queue.clone()).or_default();
-        *total += bytes;
-        if *total > self.threshold {
-            self.due.notify_one();
-        }
+    fn add(&self, queue: &QueueName) {
+        lock(&self.queues).insert(queue.clone());
+        self.due.notify_one();
     }
 
     /// Prunes each queue when it is due. Never returns.
     pub(crate) async fn run(&self, store: &dyn Store) {
         loop {
             self.due.notified().await;
-            let due: BTreeMap<_, _> = lock(&self.added).extract_if(|_, added| *added > self.threshold).collect();
-            for (queue, added) in due {
-                if !self.prune(store, &queue).await {
-                    self.add(&queue, added);
+            tokio::time::sleep(PAUSE).await;
+            let queues = take(&mut *lock(&self.queues));
+            for queue in queues {
+                let mut reply = self.prune(store, &queue, MIN_AGE).await;
+                if reply.is_some_and(|reply| reply.report.kept_bytes / 2 > reply.keep) {
+                    reply = self.prune(store, &queue, MIN_AGE_IN_SURGE).await;
+                }
+                if reply.is_none_or(|reply| reply.report.kept_bytes > reply.keep) {
+                    self.add(&queue);
                 }
             }
-            tokio::time::sleep(PAUSE).await;
         }
     }
 
@@ -78,39 +74,23 @@ impl Pruner {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             for queue in queues {
-                self.prune(store, queue).await;
+                self.prune(store, queue, MIN_AGE).await;
             }
         }
     }
 
-    /// Returns true if the records are within the limit afterwards.
-    async fn prune(&self, store: &dyn Store, queue: &QueueName) -> bool {
-        let request = PruneRequest { queue: queue.clone(), keep: self.limit, min_age: MIN_AGE, actor: None };
+    /// Returns `None` if the store fails.
+    async fn prune(&self, store: &dyn Store, queue: &QueueName, min_age: Duration) -> Option<PruneReply> {
+        let request = PruneRequest { queue: queue.clone(), keep: self.limit, min_age, actor: None };
         let reply = request.complete(store).await.inspect_err(|error| {
             // The heartbeat reports an outage.
             tracing::debug!(%queue, %error, "records could not be pruned; retrying");
         });
-        let Ok(PruneReply { report: pruned, keep }) = reply else { return false };
-        if pruned.tasks > 0 {
-            tracing::debug!(%queue, tasks = pruned.tasks, keep,
+        let reply = reply.ok()?;
+        if reply.report.tasks > 0 {
+            tracing::debug!(%queue, tasks = reply.report.tasks, keep = reply.keep,
                 "records pruned before the end of their retention period");
         }
-        pruned.kept_bytes <= keep
+        Some(reply)
     }
-}
-
-/// Estimates the size of the record that a settlement leaves behind. Unfinished tasks and dead letters do not count.
-fn record_size(settlement: &Settlement) -> u64 {
-    let Settlement { delivery, transition } = settlement;
-    if delivery.policy.retention.is_zero() {
-        return 0;
-    }
-    let result_size = match transition {
-        Transition::Succeeded { result } => result.as_ref().map_or(0, Bytes::len),
-        // These two leave a record without a result, which still counts with its payload.
-        Transition::Failed { .. } if !delivery.policy.dead_letter => 0,
-        Transition::Cancelled { .. } | Transition::Dropped { .. } => 0,
-        _ => return 0,
-    };
-    (delivery.payload.len() + result_size) as u64 + RECORD_OVERHEAD
 }

@@ -13,7 +13,7 @@ use std::mem::take;
 use std::time::Duration;
 
 use dtq_core::internal::codec;
-use dtq_core::store::{FailureStage, History, HistoryCursor, HistoryEntry, StepEnd};
+use dtq_core::store::{FailureStage, History, HistoryCursor, HistoryEntry, PRUNED_RESULT, StepEnd};
 use dtq_core::types::{Delay, NewTask, Status, TaskId, Timestamp, cut, millis, stored_secrets};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
@@ -396,6 +396,17 @@ pub(super) fn result_of<'a>(task: &str, end: &'a StepEnd) -> Result<&'a RawValue
     }
     let message = serde_json::from_str(end.value.get()).unwrap_or_default();
     Err(StepError { task: task.to_owned(), id: end.task.clone(), status: end.status, message })
+}
+
+/// Like [`result_of`], for the function. A step that shares a finished task may find its result pruned. The function
+/// then gets an error, although the step counts as a success for its saga.
+pub(super) fn output_of(task: &str, end: &StepEnd) -> Result<Box<RawValue>, StepError> {
+    if end.value.get().as_bytes() != PRUNED_RESULT {
+        return result_of(task, end).map(ToOwned::to_owned);
+    }
+    let message = "the task with its key has succeeded, but its result was pruned: raise `--retention-size`, or \
+                   return a smaller result";
+    Err(StepError { task: task.to_owned(), id: end.task.clone(), status: Status::Failed, message: message.to_owned() })
 }
 
 #[derive(Debug, Clone)]

@@ -242,7 +242,7 @@ pub(super) fn finished_at(txn: &QueueTxn<'_>, head: &Head) -> JobResult<Timestam
 
 /// Returns a finished task to the end of its priority level. The record of its attempts is kept.
 pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]>, mode: RequeueMode) -> JobResult<()> {
-    txn.uncount_record(head)?;
+    txn.uncount_record(head);
     txn.reassign_keys(head)?;
     let must_wait = head.flags.is_ordered() && txn.would_follow(head)?;
     let sequence = txn.queue.next_sequence();

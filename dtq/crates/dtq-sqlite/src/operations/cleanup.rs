@@ -43,7 +43,7 @@ impl QueueTxn<'_> {
         let found = records.len();
         let records = within_budget(records, Head::size);
         for head in &records {
-            self.uncount_record(head)?;
+            self.uncount_record(head);
             actions::purge(self, head)?;
         }
         let mut has_more_rows = found == BATCH || records.len() < found;

@@ -40,7 +40,6 @@ pub(super) fn delete(txn: &mut Txn<'_>, queue: &QueueName, steps: &[KeptStep]) -
     for step in steps {
         let is_kept = txn.conn.exists(sql, [LocalId::of(&step.id).seq, step.finished_at.as_millis()])?;
         if is_kept && let Some(head) = txn.find_task(&step.id)? {
-            txn.uncount_record(&head)?;
             txn.delete(&head)?;
         }
     }

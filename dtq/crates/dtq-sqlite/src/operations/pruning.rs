@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use dtq_core::build;
 use dtq_core::internal::canonical::payload_hash;
-use dtq_core::store::{PruneReport, PruneRequest, RECORD_OVERHEAD, SMALL_PAYLOAD};
+use dtq_core::store::{PRUNED_RESULT, PruneReport, PruneRequest, RECORD_OVERHEAD, SMALL_PAYLOAD};
 use dtq_core::types::{AuditAction, QueueName, Status};
 use rusqlite::{named_params, params};
 
+use super::kept_steps;
+use super::transitions::TaskEnd;
 use crate::errors::JobResult;
 use crate::task_format::{Head, TaskFlags, head, sql_int, status_code};
 use crate::transaction::queue_row::Queue;
@@ -30,33 +32,37 @@ const STATUSES: [i64; 4] = [
     status_code(Status::Expired),
 ];
 
-/// Returns the flags that together protect a record with this status. A workflow may need a child workflow that did not
-/// succeed.
-fn needed_flags(status: i64) -> i64 {
-    // -1 has all bits set, so it matches no task.
-    if status == status_code(Status::Succeeded) { -1 } else { (TaskFlags::STEP | TaskFlags::STARTED).bits() }
-}
+/// The value of the column `prunable` for a record that may not be pruned. It must match the default in `schema.sql`.
+const NOT_PRUNABLE: i64 = -256;
 
-/// Returns the bytes that pruning a record frees, or `None` if it may not be pruned. [`next_records`] has the same
-/// conditions.
-fn freed_bytes(txn: &QueueTxn<'_>, head: &Head) -> JobResult<Option<u64>> {
-    let status = status_code(head.status);
-    let is_needed = head.flags.bits() & needed_flags(status) == needed_flags(status);
-    if !STATUSES.contains(&status) || head.was_requeued() || is_needed {
-        Ok(None)
-    } else if head.keyed {
-        Ok((head.payload_len > u64::from(SMALL_PAYLOAD)).then_some(head.payload_len))
-    } else {
-        Ok(Some(head.payload_len + head.result_len + txn.log_size(head)? + RECORD_OVERHEAD))
+/// Returns the bytes that pruning frees of a task that is ending, or `None` if it may not be pruned.
+fn prunable_size(txn: &QueueTxn<'_>, head: &Head, end: &TaskEnd<'_>) -> JobResult<Option<u64>> {
+    if end.status == Status::DeadLettered || head.was_requeued() || kept_steps::is_kept(head, end.status) {
+        return Ok(None);
     }
+    let small = u64::from(SMALL_PAYLOAD);
+    let result_len = end.result.map_or(0, |result| result.len() as u64);
+    let mut size = head.payload_len + txn.size_of_details(head)?;
+    if head.keyed {
+        size += if result_len > small { result_len } else { 0 };
+        return Ok((size > small).then_some(size));
+    }
+    if end.failure.is_some() || head.may_have_attempts() {
+        let sql = "SELECT coalesce(sum(length(CAST(message AS BLOB))), 0) FROM attempts WHERE task = ?1";
+        size += txn.conn.query_one(sql, [head.seq], |row| row.get::<u64>(0))?;
+    }
+    Ok(Some(size + result_len + head.options_len + RECORD_OVERHEAD))
 }
 
-/// Deletes records. Of a task with a key, deletes only the payload.
+/// Deletes records. Of a task with a key, leaves what duplicate calls need.
 fn prune(txn: &mut QueueTxn<'_>, records: Vec<Head>) -> JobResult<()> {
     for head in records {
         if head.keyed {
             let payload = pruned_payload(&txn.arguments_of(&head)?);
-            txn.set_payload(head.seq, &payload)?;
+            let sql = "UPDATE tasks SET payload = ?2, result = iif(length(result) > ?3, ?4, result), prunable = ?5
+                       WHERE seq = ?1";
+            txn.conn.execute(sql, params![head.seq, payload, SMALL_PAYLOAD, PRUNED_RESULT, NOT_PRUNABLE])?;
+            txn.delete_reports(head.seq, head.flags - TaskFlags::STEP)?;
         } else {
             txn.delete(&head)?;
         }
@@ -91,7 +97,7 @@ pub(super) fn run(txn: &mut Txn<'_>, request: &PruneRequest, keep: u64) -> JobRe
         if queue_txn.queue.state.retained <= keep || before - queue_txn.queue.state.retained >= MAX_BYTES {
             break;
         }
-        queue_txn.uncount_record(&record)?;
+        queue_txn.uncount_record(&record);
         records.push(record);
     }
     // Records whose retention has ended already count as deleted, so they are not reported.
@@ -119,8 +125,7 @@ fn next_records(txn: &QueueTxn<'_>, min_age: Duration, count: usize) -> JobResul
     let sql = concat!(
         "SELECT ",
         head!(),
-        " FROM tasks WHERE queue = :queue AND status = :status AND key >= :from AND requeues = 0
-          AND (keyed = 0 OR length(payload) > :small_payload) AND flags & :needed <> :needed
+        " FROM tasks WHERE queue = :queue AND status = :status AND key >= :from AND prunable > 0
           AND NOT (finished_at > :new_after AND finished_at <= :now) ORDER BY key, seq LIMIT :count"
     );
 
@@ -131,8 +136,6 @@ fn next_records(txn: &QueueTxn<'_>, min_age: Duration, count: usize) -> JobResul
             ":queue": txn.queue.id,
             ":status": status,
             ":from": txn.queue.state.prune_from,
-            ":small_payload": SMALL_PAYLOAD,
-            ":needed": needed_flags(status),
             ":new_after": txn.now.minus(min_age).as_millis(),
             ":now": txn.now.as_millis(),
             ":count": sql_int(count),
@@ -145,19 +148,17 @@ fn next_records(txn: &QueueTxn<'_>, min_age: Duration, count: usize) -> JobResul
 }
 
 impl QueueTxn<'_> {
-    /// Counts the record of a task that has just finished.
-    pub(super) fn count_record(&mut self, head: &Head) -> JobResult<()> {
-        if let Some(size) = freed_bytes(self, head)? {
-            self.queue.state.retained += size;
-            self.queue.state.prune_from = self.queue.state.prune_from.min(head.key);
-        }
-        Ok(())
+    /// Counts the record of a task that is ending, and returns the value for its column `prunable`.
+    pub(super) fn count_record(&mut self, head: &Head, end: &TaskEnd<'_>, delete_at: i64) -> JobResult<i64> {
+        let Some(size) = prunable_size(self, head, end)? else { return Ok(NOT_PRUNABLE) };
+        self.queue.state.retained += size;
+        self.queue.state.prune_from = self.queue.state.prune_from.min(delete_at);
+        Ok(sql_int(size))
     }
 
     /// Stops counting the record of a finished task that is about to be pruned, deleted or requeued.
-    pub(super) fn uncount_record(&mut self, head: &Head) -> JobResult<()> {
-        self.queue.state.retained = self.queue.state.retained.saturating_sub(freed_bytes(self, head)?.unwrap_or(0));
-        Ok(())
+    pub(super) fn uncount_record(&mut self, head: &Head) {
+        self.queue.state.retained = self.queue.state.retained.saturating_sub(head.prunable);
     }
 
     /// Returns true if the payload of a task was pruned.

@@ -67,14 +67,16 @@ fn append_chunk(txn: &QueueTxn<'_>, head: &Head, grant: i64, written: u64, chunk
 }
 
 impl QueueTxn<'_> {
-    /// Returns the approximate size of a task's log.
-    pub(super) fn log_size(&self, head: &Head) -> JobResult<u64> {
-        if !head.flags.has_log() {
+    /// Returns the approximate size of a task's progress, checkpoint, log and history. A row takes about 30 bytes.
+    pub(super) fn size_of_details(&self, head: &Head) -> JobResult<u64> {
+        if !head.flags.has_reports() && !head.flags.is_workflow() {
             return Ok(0);
         }
-        let sql = "SELECT max(log_end, 0) FROM reports WHERE task = ?1";
-        let end = self.conn.query_optional(sql, [head.seq], |row| row.get::<u64>(0))?;
-        Ok(end.unwrap_or(0).min(LogLine::KEPT_BYTES))
+        let sql = "SELECT coalesce(sum(length(CAST(content AS BLOB)) + 30), 0) FROM (
+                       SELECT content FROM log WHERE task = ?1 UNION ALL SELECT entry FROM history WHERE task = ?1
+                       UNION ALL SELECT message FROM reports WHERE task = ?1
+                       UNION ALL SELECT checkpoint FROM reports WHERE task = ?1)";
+        self.conn.query_one(sql, [head.seq], |row| row.get(0))
     }
 
     /// Deletes the reported data of a task, and the rows that it has as a workflow or a step.

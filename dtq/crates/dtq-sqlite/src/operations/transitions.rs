@@ -299,7 +299,7 @@ impl QueueTxn<'_> {
         }
         self.unmark_failing(head)?;
         match delete_at {
-            None => self.remove(head)?,
+            None => self.delete_rows(head, head.may_have_attempts())?,
             Some(delete_at) => self.keep_finished(head, end, delete_at)?,
         }
         Ok(end.status)
@@ -379,33 +379,21 @@ impl QueueTxn<'_> {
         }
         let now = self.now.as_millis();
         let status = status_code(end.status);
+        let prunable = self.count_record(head, end, delete_at)?;
         // Two statements, because one that does not write the result leaves the row's width unchanged.
         match end.result {
             None => {
-                let sql = "UPDATE tasks SET status = ?2, key = ?3, settled = ?4, finished_at = ?5 WHERE seq = ?1";
-                self.conn.execute(sql, params![head.seq, status, delete_at, end.settled, now])?;
+                let sql = "UPDATE tasks SET status = ?2, key = ?3, settled = ?4, finished_at = ?5, prunable = ?6
+                           WHERE seq = ?1";
+                self.conn.execute(sql, params![head.seq, status, delete_at, end.settled, now, prunable])?;
             }
             Some(result) => {
-                let sql = "UPDATE tasks SET status = ?2, key = ?3, settled = ?4, finished_at = ?5, result = ?6
-                           WHERE seq = ?1";
-                self.conn.execute(sql, params![head.seq, status, delete_at, end.settled, now, result])?;
+                let sql = "UPDATE tasks SET status = ?2, key = ?3, settled = ?4, finished_at = ?5, prunable = ?6,
+                               result = ?7 WHERE seq = ?1";
+                self.conn.execute(sql, params![head.seq, status, delete_at, end.settled, now, prunable, result])?;
             }
         }
-        let result_len = end.result.map_or(0, |result| result.len() as u64);
-        self.count_record(&Head { status: end.status, key: delete_at, result_len, ..head.clone() })?;
         if end.status == Status::Succeeded { workers::keep_until(self, head.worker, delete_at) } else { Ok(()) }
-    }
-
-    /// Deletes a task that has just ended without retention.
-    fn remove(&mut self, head: &Head) -> JobResult<()> {
-        // Only failed attempts are recorded. After one, the attempt number has increased or the task is retrying,
-        // unless a service refused a call, or a workflow has made progress since.
-        let may_have_attempts = head.attempt > 1
-            || head.status == Status::Retrying
-            || head.was_requeued()
-            || head.flags.has_failures()
-            || head.flags.is_started_workflow();
-        self.delete_rows(head, may_have_attempts)
     }
 
     /// Deletes a task with its attempts, keys and reports.

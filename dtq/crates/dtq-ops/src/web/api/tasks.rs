@@ -6,6 +6,7 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
+use dtq_core::store::PRUNED_RESULT;
 use dtq_core::types::{RawJson, Record, Status, TaskId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -121,7 +122,7 @@ pub(super) async fn watch(
     responses(
         (status = 200, body = Option<RawJson>, description = "The stored JSON."),
         (status = 202, body = Unfinished, description = "The task has not finished."),
-        (status = 409, description = "The task finished without succeeding."),
+        (status = 409, description = "The task finished without succeeding, or its result was pruned."),
     )
 )]
 pub(super) async fn result(
@@ -138,6 +139,10 @@ pub(super) async fn result(
         record = find(&site, &access, &successor, wait.saturating_sub(began.elapsed())).await?;
     }
     match record.status {
+        Status::Succeeded if record.result.as_deref() == Some(PRUNED_RESULT) => {
+            Err(HttpError::conflict("the task has succeeded, but its result was pruned")
+                .with(|problem| problem.task_status = Some(Status::Succeeded)))
+        }
         Status::Succeeded => Ok(Json(record.result.as_deref().map(RawJson::new)).into_response()),
         status if !status.is_terminal() => Ok((StatusCode::ACCEPTED, Json(Unfinished { status })).into_response()),
         status => {

@@ -200,7 +200,7 @@ async fn send(worker: &WorkerState, settlements: &[Settlement], outage: &mut Out
     })?;
 
     worker.giving_way.record_success(SETTLE);
-    worker.pruner.count(settlements);
+    worker.pruner.note(settlements);
     // The settlements are applied, even if the program's log subscriber panics.
     catch_panic("settle", async {
         settlements.iter().zip(replies).for_each(|(settlement, reply)| log(settlement, reply));

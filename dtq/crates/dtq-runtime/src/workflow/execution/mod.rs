@@ -324,8 +324,8 @@ impl Execution {
         let open = self.mailbox.get(received.command)?;
         let value = match (&open.recorded.command, received.signal) {
             (Command::Step(invocation), _) => {
-                let results = self.journal.tasks.get(&received.command)?.results(&invocation.task);
-                Value::Steps(results.map(|result| result.map(ToOwned::to_owned)).collect())
+                let ends = self.journal.tasks.get(&received.command)?.ends.values();
+                Value::Steps(ends.map(|end| super::journal::output_of(&invocation.task, end)).collect())
             }
             (_, Some(position)) => Value::Signal(self.journal.signals.get(&position)?.value.clone()),
             (_, None) => Value::Unit,
