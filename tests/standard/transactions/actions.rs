@@ -5,7 +5,7 @@ use dtq::admin::{ChangeRefusal, TaskChanges};
 use dtq::database::ActionError;
 use dtq::store::BATCH;
 use dtq::types::Status;
-use dtq_tests::{TIMEOUT, claim_request, eventually};
+use dtq_tests::{TIMEOUT, claim_request, eventually, promptly};
 
 use crate::fixture::{Fixture, HOUR, PAID, assert_has, echo, hook, order, sync};
 
@@ -72,6 +72,22 @@ async fn no_task_of_a_large_group_starts_after_its_cancellation() -> anyhow::Res
         assert!(claim().await.is_empty());
     }
     assert_eq!(f.client().queue("default").stats().await?.unfinished(), 1);
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_unrelated_read_needs_no_lock_while_a_large_group_is_being_cancelled() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    let unrelated = echo::enqueue(1).await?;
+    echo::enqueue_many([0; 3 * BATCH]).group("7").await?;
+    echo::tasks().group("7").cancel("closed").in_transaction(&mut f.pool.acquire().await?).await?;
+    f.client().store().claim(claim_request(0)).await?;
+    assert_eq!(f.sql.run("SELECT kind FROM requests"), ["cancel"]);
+
+    let blocker = f.schema.session();
+    blocker.run("BEGIN; SELECT FROM queues FOR UPDATE");
+    assert_eq!(promptly("the read", unrelated.status()).await?, Some(Status::Queued));
+    blocker.run("COMMIT");
     Ok(())
 }
 

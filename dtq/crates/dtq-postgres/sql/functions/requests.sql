@@ -380,7 +380,9 @@ DECLARE
     _queue queues := queue_named(_name);
 BEGIN
     IF _operation NOT IN ('claim', 'claim_resumptions') THEN
-        _has_more := EXISTS (SELECT FROM committed_requests(_queue) OFFSET requests_per_call());
+        -- One request for a large group is as much work as a large commit.
+        _has_more := (SELECT cursor FROM committed_requests(_queue) LIMIT 1) IS NOT NULL
+            OR EXISTS (SELECT FROM committed_requests(_queue) OFFSET requests_per_call());
         IF _has_more AND NOT depends_on_requests(_queue, _operation, _input) THEN
             RETURN;
         END IF;
