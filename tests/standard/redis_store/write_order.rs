@@ -22,7 +22,8 @@ fn step(line: &str) -> Option<&'static str> {
         "XADD" if speaks_of(":dead") => Some("dead letter"),
         "XADD" if speaks_of(":events") => Some("event"),
         "XADD" if speaks_of(":p") => Some("entry"),
-        "ZADD" if speaks_of(":due") => Some("due time"),
+        // `due:urgent` is only a hint.
+        "ZADD" if speaks_of(":due") && !speaks_of(":due:urgent") => Some("due time"),
         "XACK" => Some("XACK"),
         "XDEL" => Some("XDEL"),
         _ => None,

@@ -208,7 +208,8 @@ CREATE INDEX IF NOT EXISTS tasks_unfinished_in_groups ON tasks (queue, group_nam
     WHERE has_group AND finished_at IS NULL;
 CREATE INDEX IF NOT EXISTS tasks_by_timer ON tasks (queue, status, timer_at, id)
     WHERE timer_at IS NOT NULL OR status_name(status) = ANY ('{delayed,retrying,waiting}');
-CREATE INDEX IF NOT EXISTS tasks_urgent ON tasks (queue, priority, due_at, id) WHERE priority > 0 AND status < 'waiting';
+CREATE INDEX IF NOT EXISTS tasks_urgent ON tasks (queue, priority, due_at, id)
+    WHERE priority > 0 AND status < 'waiting';
 CREATE INDEX IF NOT EXISTS tasks_by_lease ON tasks (queue, lease_until, name) WHERE status_name(status) = 'running';
 CREATE INDEX IF NOT EXISTS tasks_by_deletion ON tasks (queue, status, delete_at, id) WHERE delete_at IS NOT NULL;
 CREATE INDEX IF NOT EXISTS tasks_to_prune ON tasks (queue, coalesce(delete_at, 'infinity'))

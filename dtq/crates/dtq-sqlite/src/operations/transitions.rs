@@ -116,8 +116,8 @@ impl QueueTxn<'_> {
         let sql = concat!(
             "SELECT ",
             head!(),
-            " FROM tasks INDEXED BY tasks_urgent WHERE queue = ?1 AND coalesce(new_priority, priority) = ?2 AND key <= ?3
-              AND status IN (2, 5) AND coalesce(new_priority, priority) > 0 ORDER BY key, seq LIMIT ?4"
+            " FROM tasks INDEXED BY tasks_urgent WHERE queue = ?1 AND coalesce(new_priority, priority) = ?2
+              AND key <= ?3 AND status IN (2, 5) AND coalesce(new_priority, priority) > 0 ORDER BY key, seq LIMIT ?4"
         );
         let mut tasks = Vec::new();
         for priority in (1..=9).rev() {
