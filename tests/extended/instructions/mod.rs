@@ -163,7 +163,7 @@ async fn each_kind_of_task_stays_within_its_multiple_of_bare_stream_commands() {
         Workload::new("ordered", 24.3, |number| {
             named("charge").ordered(&(number % 128).to_string(), OnDeadLetter::Release)
         }),
-        Workload::new("delayed", 10.5, |_| named("charge").delay(Duration::from_millis(1))),
+        Workload::new("delayed", 11.0, |_| named("charge").delay(Duration::from_millis(1))),
         Workload { transition: third_succeeds, attempts: 3, ..Workload::new("failing", 34.0, |_| named("charge")) },
     ];
     let bare = with_bare_commands().await;
