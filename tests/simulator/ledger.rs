@@ -46,6 +46,8 @@ pub(crate) struct Ledger {
     pub(crate) is_service_down: bool,
     /// The functions that a service has rate-limited.
     pub(crate) rate_limited: BTreeSet<FunctionId>,
+    /// The functions that have had a call with a timeout of its own.
+    pub(crate) with_own_timeout: BTreeSet<FunctionId>,
     pub(crate) violations: Vec<Violation>,
 }
 
@@ -74,8 +76,9 @@ pub(crate) struct CallEntry {
     pub(crate) has_dropped_itself: bool,
     /// True if it is a step with a compensation, and an execution has gone on without its result.
     pub(crate) may_have_lost: bool,
-    /// The deadline of a workflow.
+    /// The timeout of a workflow. If it depends on the version that starts the workflow, this is the shorter one.
     pub(crate) timeout: Option<Duration>,
+    pub(crate) has_timeout_by_version: bool,
     /// True if it has run with arguments that make it return a permanent error.
     pub(crate) may_have_refused: bool,
     /// When a task function was called with its arguments.

@@ -3,6 +3,7 @@
 //! A task carries the label of its call in its arguments. If calls with the same key must have equal arguments, the
 //! label is only in the metadata, which dtq does not compare.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dtq::types::{Metadata, TaskId, Timestamp};
@@ -115,6 +116,9 @@ impl Run {
     /// Prepares a call without recording it. Returns `None` if this version does not have the function.
     pub(crate) fn prepare<'a>(&'a self, version: Version, call: &'a Call, now: Timestamp) -> Option<Prepared<'a>> {
         let definition = self.program(version).task(call.0)?;
+        if call.1.iter().any(|option| matches!(option, CallOption::With(TaskOption::Timeout(_)))) {
+            self.ledger().with_own_timeout.insert(call.0);
+        }
         Some(Prepared { run: self, definition, options: &call.1, now, labels: Vec::new(), metadata: Vec::new() })
     }
 }
@@ -145,9 +149,11 @@ impl Prepared<'_> {
         let is_new = self.labels.iter().any(|label| !ledger.calls.contains_key(label));
         let began = if is_new { ledger.note(format!("{label} calls {} with {:?}", def.name, self.options)) } else { 0 };
         let queue = find!(self.options, CallOption::With(TaskOption::InQueue(queue)) => queue);
-        let timeout =
-            find!(self.options, CallOption::With(TaskOption::Timeout(seconds)) => Duration::from_secs(seconds));
-        let timeout = timeout.map(|timeout| timeout / self.run.speed).or(def.policy.timeout).filter(|_| def.workflow);
+        let own = find!(self.options, CallOption::With(TaskOption::Timeout(seconds)) => Duration::from_secs(seconds));
+        let own = own.map(|timeout| timeout / self.run.speed);
+        let versions = self.run.programs.iter().filter_map(|program| program.task(function.id));
+        let timeouts = BTreeSet::from_iter(versions.map(|version| own.or(version.def.policy.timeout)));
+        let timeout = timeouts.iter().find_map(|timeout| *timeout).filter(|_| def.workflow);
         for (index, label) in (0..).zip(&self.labels) {
             let call = CallEntry {
                 origin: origin.clone(),
@@ -165,6 +171,7 @@ impl Prepared<'_> {
                 has_dropped_itself: false,
                 may_have_lost: false,
                 timeout,
+                has_timeout_by_version: timeouts.len() > 1,
                 may_have_refused: false,
                 reply: None,
                 runs: Vec::new(),

@@ -214,6 +214,21 @@ impl Process {
         Ok(())
     }
 
+    fn check_timeout(&self, ctx: &Context) {
+        let Some(task) = function_named(ctx.task()).and_then(|id| self.run.program(self.version).task(id)) else {
+            return;
+        };
+        let (left, timeout) = (ctx.remaining(), task.def.policy.timeout);
+        let mut ledger = self.run.ledger();
+        if (left.is_some() != timeout.is_some() || left > timeout)
+            && !ledger.with_own_timeout.contains(&task.function.id)
+        {
+            let detail =
+                format!("{} has {left:?} left on {:?}, whose timeout is {timeout:?}", ctx.task_id(), self.version);
+            ledger.report(Promise::NewTimeoutsReachStoredTasks, detail);
+        }
+    }
+
     /// The middleware of each worker. It records which task belongs to which call, and how attempts end.
     pub(super) async fn observe(self, ctx: Context, next: Next) -> AttemptOutcome {
         let id = ctx.task_id();
@@ -227,6 +242,7 @@ impl Process {
 
         if !is_workflow {
             self.witnessed.lock().unwrap().insert((self.version, Queue::of(id), ctx.task().to_owned()));
+            self.check_timeout(&ctx);
         }
         let outcome = drop_if_asked(next.run().await);
         let has_sent_all = is_workflow && (!matches!(outcome, AttemptOutcome::Failed(_)) || has_enqueued_all(id).await);

@@ -67,6 +67,8 @@ pub(crate) enum Promise {
     RetriesDoNotPileUp,
     /// A change of a schedule's arguments or options keeps its next run, even if that is due.
     EditsKeepTheNextRun,
+    /// An attempt has the timeout of the version that runs it, unless its call has set one.
+    NewTimeoutsReachStoredTasks,
 
     /// A task is cancelled only by an operator, by itself, or by the workflow whose step it is.
     CancellationsHaveACause,

@@ -321,7 +321,8 @@ impl Saga<'_> {
     /// deadline. After a requeue, the result is `None`.
     fn deadline_of(&self, step: &Member<'_>) -> Option<Timestamp> {
         let call = self.ledger.call_of(self.id).filter(|call| !call.is_ambiguous && !call.function.merges_calls())?;
-        if !matches!(step.call.origin, Origin::Step(_)) || self.was_requeued(0..step.enqueued.seen + 1) {
+        let is_step = matches!(step.call.origin, Origin::Step(_));
+        if !is_step || call.has_timeout_by_version || self.was_requeued(0..step.enqueued.seen + 1) {
             return None;
         }
         // Its timeout has begun when the round enqueues its first task, and when it is first suspended.
