@@ -117,7 +117,7 @@ async fn a_row_without_a_task_is_only_checked_for_its_receipt(w: &World) {
     age(outcomes[2].clone());
 }
 
-async fn the_time_in_the_outbox_counts_towards_the_time_to_live_until_a_requeue(w: &World) {
+async fn the_time_in_the_outbox_counts_towards_the_time_to_live_which_a_requeue_lifts(w: &World) {
     let replaces = || task("a").latest("u");
     let merged = w.enqueue(replaces().ttl(MINUTE / 2)).await;
     let nearly = DAY - MINUTE;
@@ -131,8 +131,9 @@ async fn the_time_in_the_outbox_counts_towards_the_time_to_live_until_a_requeue(
         assert_eq!(w.status(&id).await, Status::Expired);
         w.requeue(&id).await;
     }
-    w.advance(DAY - MINUTE);
-    assert_eq!(w.claim(9).await.len(), 3);
+    w.advance(2 * DAY);
+    let claimed = w.claim(9).await;
+    assert_eq!(Vec::from_iter(claimed.iter().map(|delivery| delivery.expires_at)), [None; 3]);
 }
 
 async fn a_row_that_has_expired_costs_no_other_call_its_run(w: &World) {
@@ -241,7 +242,7 @@ on_all_stores! {
     a_repeated_row_does_not_change_the_owner_of_its_key_again,
     a_row_that_another_task_absorbed_stays_absorbed,
     a_row_without_a_task_is_only_checked_for_its_receipt,
-    the_time_in_the_outbox_counts_towards_the_time_to_live_until_a_requeue,
+    the_time_in_the_outbox_counts_towards_the_time_to_live_which_a_requeue_lifts,
     a_row_that_has_expired_costs_no_other_call_its_run,
     a_store_keeps_its_first_id,
     the_depth_limit_does_not_apply,

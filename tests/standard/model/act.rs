@@ -75,6 +75,7 @@ impl Model {
         let restart = task.status == Status::Succeeded;
         task.lives = (task.lives.0 + 1, task.lives.1 + task.attempt);
         (task.attempt, task.crashes) = (1, 0);
+        task.new.ttl.take_if(|_| task.status == Status::Expired);
         task.status = Status::Queued;
         task.expires = task.new.ttl.map_or(Ticks::MAX, |ttl| now + ttl);
         task.forgotten = Ticks::MAX;

@@ -68,6 +68,7 @@ local function reset(q, task, changes)
   options.was_step = options.step or options.was_step
   task.record.cancel = nil
   options.ttl_from = nil
+  if task.status == 'expired' then options.ttl = nil end
   options.crashes = nil
   options.step = changes.step
   options.inherits_protection = changes.inherits_protection
