@@ -115,8 +115,14 @@ impl Workflow<'_> {
             |attempt: &Attempt| attempt.ended(End::Succeeded) && self.evidence.is_undisturbed(attempt, Micros::MAX);
         let has_succeeded = |step| self.attempts(step).iter().any(is_known);
         if self.is_strict {
-            let is_refunded = done.contains(&"refund") && !has_succeeded("ship");
-            ensure!(self.attempts("refund").is_empty() || is_refunded, "both `ship` and `refund` ran");
+            ensure!(self.attempts("refund").is_empty() || !has_succeeded("ship"), "both `ship` and `refund` ran");
+        }
+        // The other checks need the history, which pruning deletes.
+        if self.evidence.may_be_pruned() && self.record.payload.starts_with(b"\"pruned:") {
+            return Ok(());
+        }
+        if self.is_strict {
+            ensure!(self.attempts("refund").is_empty() || done.contains(&"refund"), "the history lacks the `refund`");
             ensure!(done.contains(&"charge") || !has_succeeded("charge"), "the workflow has missed its `charge`");
         }
         match (self.record.status, &done[..], scenario) {
