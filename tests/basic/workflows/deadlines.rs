@@ -2,6 +2,10 @@
 //!
 //! The workflows are in the queue `default`, and their late steps in `late`. So a test decides which is claimed first.
 
+use dtq::types::Delivery;
+use dtq_core::store::Claim;
+use dtq_tests::{claim_request, queue, worker};
+
 use super::*;
 
 fn note(what: &str) -> Call<step_note> {
@@ -48,7 +52,8 @@ async fn step_dispatch(#[state] probe: &Probe, order: u32) {
 async fn saga_ship_or_refund(flow: &Flow) -> Result<(), TaskError> {
     flow.run(note("charge")).compensate(note("refund")).await?;
     // The function must not get to handle these errors.
-    let _ = tokio::join!(flow.run(step_dispatch::enqueue(17)).pivot(), flow.run(late("label")));
+    let _ =
+        tokio::join!(flow.run(step_dispatch::enqueue(17)).pivot(), flow.run(late("label")).compensate(note("void")));
     Ok(())
 }
 
@@ -64,6 +69,38 @@ async fn neither_a_pivot_nor_another_step_starts_after_the_deadline(w: &World) {
     step_dispatch::enqueue(17).on(&fixture.client).await.unwrap();
     claim_late_steps(&fixture, &["late"], 3).await;
     assert_eq!(fixture.probe.count("ship 17"), 1);
+}
+
+async fn claim_pivot(w: &World, by: &str) -> Delivery {
+    let claim = Claim { worker: worker(by), queue: queue("late"), sweep: true, ..claim_request(1) };
+    let pivot = w.claim_with(claim).await.deliveries.remove(0);
+    assert_eq!(pivot.task, "step_dispatch");
+    pivot
+}
+
+async fn a_late_claim_that_is_released_does_not_count_as_a_start(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let handle = saga_ship_or_refund::enqueue().on(&fixture.client).await.unwrap();
+    pass_deadline(w, &fixture, &handle, "step_dispatch, step_note").await;
+    w.release(&claim_pivot(w, "w2").await).await;
+
+    claim_late_steps(&fixture, &["late"], 2).await;
+    cancellation(&fixture, &handle).await;
+    assert_eq!(fixture.probe.notes(), ["charge", "refund"]);
+}
+
+async fn a_pivot_that_has_lost_its_worker_has_started(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let handle = saga_ship_or_refund::enqueue().on(&fixture.client).await.unwrap();
+    let worker = fixture.worker().await;
+    waits_for(&handle, "step_dispatch, step_note").await;
+    worker.stop().await;
+    claim_pivot(w, "w1").await;
+    w.advance(HOUR);
+    w.release(&claim_pivot(w, "w2").await).await;
+
+    claim_late_steps(&fixture, &["late"], 2).await;
+    assert_eq!(["ship 17", "label"].map(|what| fixture.probe.count(what)), [1, 1]);
 }
 
 async fn a_step_that_another_caller_needs_starts_after_the_deadline(w: &World) {
@@ -184,6 +221,8 @@ async fn a_child_has_the_deadline_of_its_parent_even_while_that_is_paused(w: &Wo
 
 on_all_stores! {
     neither_a_pivot_nor_another_step_starts_after_the_deadline,
+    a_late_claim_that_is_released_does_not_count_as_a_start,
+    a_pivot_that_has_lost_its_worker_has_started,
     a_step_that_another_caller_needs_starts_after_the_deadline,
     a_retry_starts_after_the_deadline_only_if_a_compensation_needs_its_result,
     a_snooze_counts_as_a_start,

@@ -68,11 +68,9 @@ impl<'a> Member<'a> {
         self.task.events.iter().any(|event| event.kind == kind && !other.precedes(event))
     }
 
-    /// Returns true if a worker has claimed it by a deadline, or has claimed it again later. The store counts a claim
-    /// as a start even if its worker stops at once.
+    /// Returns true if a worker has claimed it by a deadline. A claim counts as a start even if its worker stops at once.
     fn may_have_started_by(&self, deadline: Timestamp) -> bool {
-        let starts: Vec<_> = self.first_life().filter(|event| event.kind == EventKind::Started).collect();
-        starts.len() > 1 || starts.iter().any(|start| start.at <= deadline)
+        self.first_life().any(|event| event.kind == EventKind::Started && event.at <= deadline)
     }
 
     /// Returns true if the function made its call after it had received the result of a step.
@@ -487,10 +485,9 @@ impl<'a> Saga<'a> {
         })
     }
 
-    /// Returns true if a step has never run, and its only claim came after the timeout of this workflow or an ancestor.
+    /// Returns true if a step has never run, and its first claim came after the timeout of this workflow or an ancestor.
     fn is_stopped_by_deadline(&self, step: &TaskEntry) -> bool {
-        let mut starts = step.events.iter().filter(|event| event.kind == EventKind::Started);
-        let (Some(start), None) = (starts.next(), starts.next()) else { return false };
+        let Some(start) = step.first(EventKind::Started) else { return false };
         let has_run = step
             .label
             .as_ref()

@@ -138,6 +138,8 @@ pub(crate) struct Options {
     #[serde(skip_serializing_if = "Option::is_none")]
     step_deadline: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    first_claimed: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     was_step: Option<Step>,
     #[serde(skip_serializing_if = "Option::is_none")]
     ordered: Option<OnDeadLetter>,
@@ -274,6 +276,7 @@ impl Options {
                 step_kind: None,
                 inherits_protection: false,
                 step_deadline: None,
+                first_claimed: _,
                 was_step: None,
             }
         )
@@ -593,7 +596,6 @@ struct Description {
     wants_dead_letter: bool,
     has_waiters: bool,
     is_joined: bool,
-    was_attempted: bool,
 }
 
 impl Description {
@@ -640,7 +642,7 @@ impl Description {
             step_deadline: options.step_deadline().map(|at| StepDeadline {
                 at,
                 has_other_callers: self.has_waiters || self.is_joined || options.step.is_none(),
-                was_attempted: self.was_attempted,
+                first_claimed_at: options.first_claimed.map(Timestamp::from_millis),
             }),
             started_at: if self.worker.is_some() { instant(self.started) } else { None },
             worker: self.worker.map(WorkerId::named),

@@ -88,8 +88,6 @@ SELECT seq AS id, queue,
        -- A workflow has neither limit. SQLite ignores the stored values when it reads the row, see `read_policy`.
        iif(is_workflow, NULL, max_attempts) AS max_attempts, timeout_ms,
        max_crashes, retention_ms, ttl_ms, dead_letter, is_workflow AS workflow, schedule, cancel_reason,
-       -- Postgres knows from any value that an attempt has ended.
-       iif(flags & :ATTEMPTED, 'release', NULL) AS settled_as,
        grp IS NOT NULL AS has_group, coalesce(grp, '') AS group_name,
        flags & :CHECKPOINT <> 0 AS has_checkpoint,
        flags & :RECLAIMED <> 0 AS is_reclaimed, flags & :SUSPECT <> 0 AS is_suspect,
@@ -164,7 +162,8 @@ FROM steps;
 
 -- name: parents
 SELECT task, parents.queue, workflow, number, check_at, flags & :INHERITS_PROTECTION <> 0 AS inherits_protection,
-       flags & :ONLY_FOR_STEPS <> 0 AS is_only_for_steps, flags & :DROPPED <> 0 AS is_dropped, deadline,
+       flags & :ONLY_FOR_STEPS <> 0 AS is_only_for_steps, flags & :DROPPED <> 0 AS is_dropped,
+       deadline, first_claimed AS first_claimed_at,
        CASE WHEN flags & :UNDOABLE THEN 'undoable' WHEN flags & :PIVOT THEN 'pivot'
             WHEN flags & :CLEANUP THEN 'cleanup' ELSE 'run' END AS kind
 FROM parents JOIN tasks ON seq = task;

@@ -99,6 +99,7 @@ CREATE TABLE tasks (
     new_priority  INTEGER,          -- replaces the priority in its id, after a merged call or a change
     schedule      TEXT,             -- the schedule whose later runs supersede its retries
     deadline      INTEGER,          -- of the step that created it
+    first_claimed INTEGER,          -- see `StepDeadline::first_claimed_at`
     prunable      INTEGER NOT NULL DEFAULT -256, -- the bytes that pruning frees; negative if it is not prunable. The
                                                  -- default is as wide as most sizes, so that the row keeps its width.
     -- Manual actions after it had finished:

@@ -145,8 +145,6 @@ bitflags::bitflags! {
         const SHARED = 1 << 11;
         /// The cancellation of the workflow was requested during this attempt, so a retry has no delay.
         const INTERRUPTED = 1 << 12;
-        /// The task is a step, and has returned to the backlog after a settlement.
-        const ATTEMPTED = 1 << 13;
         /// The task has rows in `group_order`.
         const ORDERED = 1 << 14;
         /// The ordered task holds its group while it is a dead letter.
@@ -703,7 +701,7 @@ pub(crate) fn delivery(id: TaskId, head: &Head, body: Body, payload: Bytes, gran
         crashes: head.crashes,
         resumes: head.flags.has_checkpoint(),
         protects_steps: head.flags.intersects(TaskFlags::CLEANUP | TaskFlags::PIVOT | TaskFlags::INHERITS_PROTECTION),
-        deadline: body.deadline,
+        step_deadline: body.deadline,
         metadata: body.metadata,
     }
 }

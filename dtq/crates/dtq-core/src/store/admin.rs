@@ -17,7 +17,7 @@ pub const DEFAULT_RETENTION_SIZE: u64 = 512 << 20;
 /// The approximate size of a record without its payload and its result, in bytes. Postgres needs more.
 pub const RECORD_OVERHEAD: u64 = 150;
 
-/// Pruning leaves this many bytes to a task with a key, see [`AdminStore::prune`].
+/// The size in bytes up to which a task with a key keeps its data when it is pruned, see [`AdminStore::prune`].
 pub const SMALL_PAYLOAD: u32 = 256;
 
 /// What replaces the result of a task with a key when it is pruned.

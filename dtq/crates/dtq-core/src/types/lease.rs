@@ -76,7 +76,7 @@ pub struct Delivery {
     /// [inherits their protection](super::WorkflowStep::inherits_protection).
     pub protects_steps: bool,
     /// The [deadline](super::WorkflowStep::deadline) of the step that created the task.
-    pub deadline: Option<Timestamp>,
+    pub step_deadline: Option<Timestamp>,
     /// The metadata.
     pub metadata: Metadata,
 }

@@ -43,8 +43,9 @@ pub struct StepDeadline {
     pub at: Timestamp,
     /// True if another step has waited for the task, or a client has enqueued or requeued it.
     pub has_other_callers: bool,
-    /// True if the task has returned to its queue after a claim, for example for a retry or a snooze.
-    pub was_attempted: bool,
+    /// When the task was first claimed for this step. It is `None` until the task has returned to the backlog, for
+    /// example for a retry or a snooze.
+    pub first_claimed_at: Option<Timestamp>,
 }
 
 /// What a workflow wants from the task of a [`WorkflowStep`].

@@ -239,11 +239,9 @@ impl Finding {
                  log names"
                     .into()
             }
-            Kind::StalledWorker => {
-                "restart the worker; its log says whether task functions block their thread, or its \
-                                    calls to the store fail"
-                    .into()
-            }
+            Kind::StalledWorker => "read its log: if its store calls fail, check its network and credentials; \
+                                    otherwise restart it, and look for async task functions that block their thread"
+                .into(),
             Kind::LongRunning => "cancel the tasks if they are stuck, and set a `timeout` on the task function".into(),
             Kind::LateSchedule => format!("start a worker with --queues {queue}: only workers run schedules"),
             Kind::Memory => {

@@ -33,7 +33,8 @@ BEGIN
         FROM unnest(_steps) WITH ORDINALITY
         ON CONFLICT (task) DO UPDATE
         SET workflow = excluded.workflow, number = excluded.number, kind = excluded.kind,
-            inherits_protection = excluded.inherits_protection, deadline = excluded.deadline, is_only_for_steps = true
+            inherits_protection = excluded.inherits_protection, is_only_for_steps = true,
+            deadline = excluded.deadline, first_claimed_at = NULL
     )
     INSERT INTO steps
     SELECT step.*

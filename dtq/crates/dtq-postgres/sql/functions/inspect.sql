@@ -30,7 +30,7 @@ BEGIN
                                                'log', CASE WHEN log_end > 0 THEN read_log(id, 0, lines_in_record())
                                                            ELSE '[]' END,
                                                'parent', to_json(parent), 'deadline', to_millis(parent.deadline),
-                                               'was_attempted', settled_as IS NOT NULL OR attempt > 1,
+                                               'first_claimed_at', to_millis(parent.first_claimed_at),
                                                'blocked_by', CASE WHEN status = 'waiting' THEN blocker(id) END)), '[]'),
            ARRAY(SELECT unnest(array_agg(ARRAY[payload, result, checkpoint]))),
            bool_or(finished_at IS NOT NULL)

@@ -63,6 +63,10 @@ DECLARE
 BEGIN
     PERFORM record_change(_task, _event,
                           CASE WHEN _task.status <= 'running' THEN _task.status END, _status, _task.prunable_bytes);
+    IF _task.is_step AND _task.status = 'running' AND _status < 'running' THEN
+        UPDATE parents SET first_claimed_at = _task.started_at
+        WHERE task = _task.id AND deadline IS NOT NULL AND first_claimed_at IS NULL;
+    END IF;
     _task := dequeue(_task);
     _task.status := _status;
     _task.lease := NULL;

@@ -334,6 +334,7 @@ CREATE TABLE IF NOT EXISTS parents (
     number              bigint NOT NULL,
     check_at            timestamptz,  -- of a `KeptStep`
     deadline            timestamptz,  -- see `WorkflowStep::deadline`
+    first_claimed_at    timestamptz,  -- see `StepDeadline`
     queue               int NOT NULL,  -- of the task
     inherits_protection boolean NOT NULL,
     is_only_for_steps   boolean NOT NULL DEFAULT true,   -- no other caller has enqueued or requeued the task

@@ -191,7 +191,7 @@ impl StartedTask {
             crashes: self.crashes,
             resumes: self.has_checkpoint,
             protects_steps: step.protects_steps,
-            deadline: step.deadline.map(Timestamp::from),
+            step_deadline: step.deadline.map(Timestamp::from),
             metadata: self.metadata.unwrap_or_default(),
         }
     }

@@ -70,7 +70,7 @@ struct TaskWithReports {
     log: Vec<LogChunk>,
     parent: Option<Parent>,
     deadline: Option<Time>,
-    was_attempted: bool,
+    first_claimed_at: Option<Time>,
     blocked_by: Option<TaskId>,
 }
 
@@ -256,7 +256,8 @@ impl Task {
 
 impl TaskWithReports {
     fn into_record(self, attachments: &mut Attachments) -> Record {
-        let Self { task, progress, log, parent, deadline, was_attempted, blocked_by } = self;
+        let Self { task, progress, log, parent, deadline, first_claimed_at, blocked_by } = self;
+        let first_claimed_at = first_claimed_at.map(Timestamp::from);
         let has_other_callers = task.is_shared || parent.as_ref().is_some_and(|parent| !parent.is_only_for_steps);
         let [payload, result, checkpoint] = std::array::from_fn(|_| attachments.take());
         build!(Record {
@@ -265,7 +266,7 @@ impl TaskWithReports {
             parent: parent.as_ref().and_then(|parent| parent.workflow.parse().ok()),
             blocked_by,
             step_kind: parent.map(|parent| parent.kind).filter(|kind| *kind != StepKind::Run),
-            step_deadline: deadline.map(|at| StepDeadline { at: at.into(), has_other_callers, was_attempted }),
+            step_deadline: deadline.map(|at| StepDeadline { at: at.into(), has_other_callers, first_claimed_at }),
             progress: progress.map(StoredProgress::into_progress),
             log: LogChunk::latest_lines(log),
             checkpoint,

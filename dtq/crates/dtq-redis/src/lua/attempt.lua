@@ -227,6 +227,7 @@ function attempt.close(q, task, outcome, delay, kind, text)
     outcome = 'cancelled'
   end
   if may_be_awaited(task.options) then flags.set(task, flags.ATTEMPTED) end
+  if task.options.step_deadline then task.options.first_claimed = task.options.first_claimed or task.started end
   -- For `workflows.failure_stage`: the effect of a task that has cancelled itself is not in doubt.
   task.cancels_itself = outcome == 'cancelled' and not reason
   -- A workflow decides itself when it ends as cancelled.

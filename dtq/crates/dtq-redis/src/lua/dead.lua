@@ -70,6 +70,7 @@ local function reset(q, task, changes)
   options.ttl_from = nil
   if task.status == 'expired' then options.ttl = nil end
   options.crashes = nil
+  options.first_claimed = nil
   options.step = changes.step
   options.inherits_protection = changes.inherits_protection
   if changes.step then options.step_deadline = changes.step_deadline end

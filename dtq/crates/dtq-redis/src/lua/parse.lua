@@ -92,7 +92,8 @@ local OPTIONS = {
   workflow = FLAG, enqueued = MILLIS, ttl_from = MILLIS, requeued = is_requeued, schedule = TEXT,
   group = TEXT, ordered = is_order, on_failure = is_handler, meta = is_metadata, step = is_step, was_step = is_step,
   idempotency_key = TEXT, key_retention = MILLIS, step_kind = is_step_kind, inherits_protection = FLAG,
-  step_deadline = MILLIS, unique_key = TEXT, merges = FLAG, unique_period = is_period, payload_hash = TEXT,
+  step_deadline = MILLIS, first_claimed = MILLIS,
+  unique_key = TEXT, merges = FLAG, unique_period = is_period, payload_hash = TEXT,
 }
 
 -- Returns whether a value is an object whose fields pass their checks.

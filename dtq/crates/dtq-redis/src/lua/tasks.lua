@@ -54,6 +54,7 @@
 --   step, was_step                         see workflows.lua; `was_step`: its step before it was requeued
 --   step_kind, inherits_protection,
 --   step_deadline                          see `WorkflowStep`
+--   first_claimed                          see `StepDeadline::first_claimed_at`
 --   idempotency_key, unique_key, ..        see keys.lua
 --   merges                                 see merging.lua
 --   payload_hash                           of a task with a key: equal arguments have the same one, see canonical.rs
@@ -560,7 +561,6 @@ function tasks.describe(task, failures)
     wants_dead_letter = flags.has(task, flags.WANTS_DEAD_LETTER) or nil,
     has_waiters = flags.has(task, flags.WAITERS) or nil,
     is_joined = flags.has(task, flags.JOINED) or nil,
-    was_attempted = flags.has(task, flags.ATTEMPTED) or nil,
   })
 end
 

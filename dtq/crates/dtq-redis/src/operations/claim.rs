@@ -183,7 +183,7 @@ fn delivery(claim: &Claim, now: Timestamp, entry: &str, head: Value, payload: Va
         crashes: options.crashes,
         resumes: options.checkpoint,
         protects_steps: options.protects_steps(),
-        deadline: options.step_deadline(),
+        step_deadline: options.step_deadline(),
         metadata: options.meta,
         lease: Lease::new(id, attempt, token, entry),
     })

@@ -1,4 +1,4 @@
-//! The options that a task has now, for what was stored under earlier ones.
+//! The options in the latest definition of a task. They replace the outdated ones in a stored schedule.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ impl CurrentOptions {
         Self { priority: def.priority, policy: def.stored_policy(), on_failure }
     }
 
-    /// Returns those of the worker that started last, if any worker has stored a readable definition.
+    /// Returns the options that the most recently started worker has stored, if they are readable.
     pub(crate) async fn stored(store: &dyn Store, task: &str) -> Result<Option<Self>, StoreError> {
         Ok(store.definitions(Some(task)).await?.remove(task).and_then(|json| serde_json::from_str(&json).ok()))
     }

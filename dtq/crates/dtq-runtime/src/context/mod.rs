@@ -104,7 +104,7 @@ impl Context {
             task,
             lease: delivery.lease.clone(),
             protects_steps: delivery.protects_steps,
-            step_deadline: delivery.deadline,
+            step_deadline: delivery.step_deadline,
             claimed_at: delivery.claimed_at,
             metadata: delivery.metadata.clone(),
             policy: delivery.policy,
@@ -400,7 +400,7 @@ impl Context {
         &self.inner.lease
     }
 
-    /// See [`Delivery::deadline`]. The worker removes a deadline that has passed and does not apply.
+    /// See [`Delivery::step_deadline`]. The worker removes a deadline that has passed and does not apply.
     pub(crate) fn step_deadline(&self) -> Option<Timestamp> {
         self.inner.step_deadline
     }

@@ -19,6 +19,9 @@ use tokio_util::task::TaskTracker;
 use super::progress::Reporting;
 use crate::secret::decoding::decode_in_handler;
 
+/// How long a result waits for the attempt's reports. A crash during that time repeats the work.
+const REPORTS_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The future of [`Context::once`](crate::Context::once).
 pub type OnceFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, ClassifiedError>> + Send + 'a>>;
 
@@ -115,7 +118,7 @@ impl OnceResults {
         let work = async {
             let value = work.await?;
             // Once the result is stored, no attempt repeats the work's reports. The result is stored even if they fail.
-            reporting.written().await;
+            let _ = tokio::time::timeout(REPORTS_TIMEOUT, reporting.written()).await;
             Ok::<_, TaskError>(value)
         };
         #[cfg(feature = "test-util")]

@@ -350,6 +350,7 @@ pub(crate) struct Defaults<'a> {
     pub(crate) announces_limits: bool,
     /// True if nothing defines the task, so that its queue is a guess.
     pub(crate) is_unknown: bool,
+    /// True if the task has the `batch` option.
     pub(crate) is_batch: bool,
     /// How long the idempotency key of its attribute is remembered, if it has one.
     pub(crate) idempotency_keep: Option<Duration>,

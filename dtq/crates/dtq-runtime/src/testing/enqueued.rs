@@ -281,7 +281,7 @@ mod tests {
             crashes: 0,
             resumes: false,
             protects_steps: false,
-            deadline: None,
+            step_deadline: None,
             metadata: Metadata::new(),
         };
         let mut call_log = CallLog::default();

@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::commands::Command;
+use super::deadline::REASON_IF_NEVER_STARTED;
 use super::errors::{StepError, Stop};
 use super::futures::Issued;
 use super::saga::{Cleanup, CleanupRun, Ending, Saga};
@@ -593,7 +594,10 @@ impl Journal {
         }
     }
 
-    fn apply_step_end(&mut self, position: Position, at: Timestamp, end: StepEnd) {
+    fn apply_step_end(&mut self, position: Position, at: Timestamp, mut end: StepEnd) {
+        if end.status == Status::Cancelled && end.value.get().trim_matches('"') == REASON_IF_NEVER_STARTED {
+            end.stage = Some(FailureStage::NeverStarted);
+        }
         let command = self.reopened.get(&end.number).copied().unwrap_or(end.number);
         let Some(tasks) = self.tasks.get_mut(&command) else { return };
         if tasks.store_number != end.number {

@@ -128,7 +128,7 @@ use crate::task::definition::{StepTask, Task, TaskDef};
 /// round that follows a pivot gets the whole time again.
 ///
 /// If no worker was running at that time, the function first receives the results and signals that are waiting. If it
-/// then returns, that outcome counts. No step starts after the deadline, unless a pivot has started before it.
+/// then returns, that outcome counts. No ordinary step starts after the deadline, unless a pivot has started before it.
 #[derive(Clone)]
 pub struct Flow {
     id: TaskId,

@@ -12,9 +12,7 @@ use rusqlite::params;
 use super::{failing, reports, resumptions, steps, task_keys, workers, workflows};
 use crate::database::row::Row;
 use crate::errors::JobResult;
-use crate::task_format::{
-    Body, Head, LocalId, SEQUENCE_MASK, TaskFlags, count_at, head_and_body, queue_name, status_code,
-};
+use crate::task_format::{Body, Head, LocalId, SEQUENCE_MASK, count_at, head_and_body, queue_name, status_code};
 use crate::transaction::View;
 use crate::transaction::queue_row::Queue;
 
@@ -26,6 +24,7 @@ struct RecordColumns {
     requeues: u32,
     earlier: u32,
     discarded_at: Option<Timestamp>,
+    first_claimed_at: Option<Timestamp>,
     on_failure: Option<FailureHandler>,
 }
 
@@ -34,7 +33,7 @@ pub(super) fn get(view: &View<'_>, id: &TaskId) -> JobResult<Option<Record>> {
     let sql = concat!(
         "SELECT ",
         head_and_body!(),
-        ", finished_at, result, requeues, earlier, discarded_at, on_failure, payload FROM tasks
+        ", finished_at, result, requeues, earlier, discarded_at, first_claimed, on_failure, payload FROM tasks
            WHERE seq = ?1 AND (SELECT name FROM queues WHERE id = queue) = ?2"
     );
     let read = |row: &Row<'_>| Ok((Head::read(row)?, Body::read(row)?, RecordColumns::read(row)?));
@@ -73,7 +72,7 @@ pub(super) fn get(view: &View<'_>, id: &TaskId) -> JobResult<Option<Record>> {
         step_deadline: body.deadline.map(|at| StepDeadline {
             at,
             has_other_callers: head.flags.is_shared() || !head.flags.is_only_for_steps(),
-            was_attempted: head.attempt > 1 || head.flags.contains(TaskFlags::ATTEMPTED),
+            first_claimed_at: columns.first_claimed_at,
         }),
         on_failure: columns.on_failure,
         started_at: if has_attempt { Some(head.started_at) } else { None },
@@ -100,6 +99,7 @@ impl RecordColumns {
             requeues: count_at(row, "requeues")?,
             earlier: count_at(row, "earlier")?,
             discarded_at: row.get::<Option<i64>>("discarded_at")?.map(Timestamp::from_millis),
+            first_claimed_at: row.get::<Option<i64>>("first_claimed")?.map(Timestamp::from_millis),
             on_failure: row.get::<Option<String>>("on_failure")?.and_then(|text| serde_json::from_str(&text).ok()),
         })
     }

@@ -96,9 +96,6 @@ pub(super) fn apply(
     } else if *transition != Transition::Release {
         txn.unmark_failing(head)?;
     }
-    if head.flags.is_step() && !head.flags.contains(TaskFlags::ATTEMPTED) {
-        txn.set_flags(head.seq, TaskFlags::ATTEMPTED)?;
-    }
     return_to_backlog(txn, head, transition, ready_at)
 }
 

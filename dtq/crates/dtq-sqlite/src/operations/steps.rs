@@ -429,7 +429,7 @@ impl QueueTxn<'_> {
                       ON CONFLICT (task)
                       DO UPDATE SET workflow = excluded.workflow, number = excluded.number, check_at = NULL";
         self.conn.execute(insert, params![task, self.queue.id, step.workflow.to_string(), step.number])?;
-        let update = "UPDATE tasks SET deadline = ?2 WHERE seq = ?1 AND deadline IS NOT ?2";
+        let update = "UPDATE tasks SET deadline = ?2, first_claimed = NULL WHERE seq = ?1 AND deadline IS NOT ?2";
         self.conn.execute(update, params![task, step.deadline.map(Timestamp::as_millis)])?;
         self.link(&Link::new(step), task, TaskFlags::of_step(step))
     }

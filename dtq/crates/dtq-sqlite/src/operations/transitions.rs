@@ -239,6 +239,11 @@ impl QueueTxn<'_> {
     /// caller writes the event.
     pub(super) fn move_to_backlog(&mut self, head: &Head, state: &BacklogState) -> JobResult<()> {
         self.unpark(head)?;
+        if head.flags.is_step() && head.status == Status::Running {
+            let sql = "UPDATE tasks SET first_claimed = started_at
+                       WHERE seq = ?1 AND deadline IS NOT NULL AND first_claimed IS NULL";
+            self.conn.execute(sql, [head.seq])?;
+        }
         let key = if state.may_park { self.park_if_needed(head, state.key)? } else { state.key };
         let sql = "UPDATE tasks SET status = ?2, key = ?3, attempt = ?4, settled = ?5, started_at = ?6, wait_ms = ?7,
                        flags = flags & ~?8 WHERE seq = ?1";

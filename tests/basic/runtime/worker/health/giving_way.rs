@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dtq::prelude::*;
 use dtq::types::Status;
-use dtq_tests::{Probe, SimulatedProcess, WorkerFixture, World, lasting, on_simulated_time};
+use dtq_tests::{CapturedLog, Probe, SimulatedProcess, WorkerFixture, World, lasting, on_simulated_time};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -106,6 +106,7 @@ async fn a_healthy_worker_gets_the_task_whose_checkpoint_another_cannot_read(w: 
 
 async fn no_worker_gives_way_because_of_an_outage(w: &World) {
     let fixture = WorkerFixture::new(w);
+    let log = CapturedLog::start();
     let worker = fixture.process().await;
     for begin in [SimulatedProcess::refuse_connections, SimulatedProcess::lose_requests] {
         for seconds in [1, 3, 6, 11, 60] {
@@ -118,8 +119,7 @@ async fn no_worker_gives_way_because_of_an_outage(w: &World) {
             handle.result(7 * SECOND).await.unwrap();
         }
     }
-    lasting(3 * SECOND).await;
-    assert_eq!(faults(&fixture).await, [""; 0]);
+    assert_eq!(log.lines("giving way"), [""; 0]);
 }
 
 on_simulated_time! {

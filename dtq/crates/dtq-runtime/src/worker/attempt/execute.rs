@@ -49,7 +49,10 @@ use crate::worker::state::capacity::{FunctionPermit, Permits, RunningPermit, Uns
 use crate::worker::state::isolation::IsolationGuard;
 use crate::worker::state::slots::Slot;
 use crate::workflow::attempt::cancel_all_steps;
-use crate::workflow::deadline::{self, Verdict};
+use crate::workflow::deadline::{self, Decision};
+
+/// How long a step waits if its deadline could not be checked.
+const DEADLINE_CHECK_DELAY: Duration = Duration::from_secs(2);
 
 /// Runs the attempts of a worker.
 #[derive(Clone)]
@@ -91,8 +94,8 @@ impl Executor {
         delivery.policy.timeout = delivery.policy.timeout_or(def.and_then(|def| def.policy.timeout));
         let started = def.map(|def| (def.name, delivery.claimed_at));
         let token = self.worker.leases.add(delivery.lease.clone(), started, isolation);
-        if let Some(deadline) = delivery.deadline.filter(|deadline| *deadline <= delivery.claimed_at) {
-            let check = self.clone().launch_if_spared(deadline, delivery, token, permits);
+        if let Some(deadline) = delivery.step_deadline.filter(|deadline| *deadline <= delivery.claimed_at) {
+            let check = self.clone().launch_if_exempt(deadline, delivery, token, permits);
             self.worker.tracker.spawn(in_process(boxed(check)));
         } else {
             self.launch(def, delivery, token, permits);
@@ -100,7 +103,7 @@ impl Executor {
     }
 
     /// Starts a step that was claimed after its deadline, unless that deadline applies to it.
-    async fn launch_if_spared(
+    async fn launch_if_exempt(
         self,
         deadline: Timestamp,
         mut delivery: Delivery,
@@ -110,20 +113,24 @@ impl Executor {
         let worker = &*self.worker;
         let def = worker.registry.get(&delivery.task).map(|task| &task.def);
         let id = &delivery.lease.task_id;
-        let check = || deadline::check(worker.store(), id, deadline);
-        let read = worker.read_or_give_way("check the deadline of a step", id.queue(), check);
-        match worker.stopping.run_until_cancelled(read).await.flatten() {
+        let dropped = |reason: &str| Transition::Dropped { reason: reason.to_owned() };
+        match worker.stopping.run_until_cancelled(deadline::check(worker.store(), id, deadline)).await {
             None => return self.release(delivery),
-            Some(Ok(Verdict::Spared)) => delivery.deadline = None,
-            // A workflow that may have started undoes itself.
-            Some(Ok(Verdict::TooLate { was_attempted: true })) if def.is_none_or(|def| def.workflow) => {}
-            Some(Ok(Verdict::TooLate { .. })) => {
-                return self.finish(delivery, Transition::Dropped { reason: deadline::REASON.to_owned() }, None);
+            Some(Ok(Decision::Exempt)) => delivery.step_deadline = None,
+            Some(Ok(Decision::TooLate { is_first_claim: true })) => {
+                return self.finish(delivery, dropped(deadline::REASON_IF_NEVER_STARTED), None);
             }
+            // A workflow that may have started undoes itself.
+            Some(Ok(Decision::TooLate { .. })) if def.is_none_or(|def| def.workflow) => {}
+            Some(Ok(Decision::TooLate { .. })) => return self.finish(delivery, dropped(deadline::REASON), None),
             // Another attempt would fail this check too, and the step may be a pivot that must finish.
-            Some(Err(error)) => {
+            Some(Err(error)) if error.is_call_specific() => {
                 tracing::error!(%id, %error, "the deadline of a step could not be checked; starting it anyway");
-                delivery.deadline = None;
+                delivery.step_deadline = None;
+            }
+            Some(Err(error)) => {
+                tracing::warn!(%id, %error, "the deadline of a step could not be checked; retrying");
+                return self.finish(delivery, Transition::Snooze { delay: DEADLINE_CHECK_DELAY }, None);
             }
         }
         self.launch(def, delivery, token, permits);

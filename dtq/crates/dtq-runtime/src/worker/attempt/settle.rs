@@ -155,13 +155,15 @@ async fn settle(worker: &WorkerState, settlements: Vec<Settlement>) -> usize {
             worker.settlement_failed.fetch_or(!accepted, Ordering::AcqRel);
         }
     }
-    stop_renewing(worker, &settlements);
+    for settlement in &settlements {
+        worker.leases.remove(&settlement.delivery.lease);
+    }
     settlements.len()
 }
 
 fn stop_renewing(worker: &WorkerState, settlements: &[Settlement]) {
     for settlement in settlements {
-        worker.leases.remove(&settlement.delivery.lease);
+        worker.leases.abandon(&settlement.delivery.lease);
     }
 }
 

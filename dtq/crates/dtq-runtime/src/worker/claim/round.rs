@@ -218,7 +218,7 @@ impl ClaimLoop {
             failpoint::reach("reclaim", "applied");
         }
 
-        let mut claimed = claimed.inspect_err(|error| self.record_failure(queue, error))?;
+        let mut claimed = claimed.inspect_err(|error| self.record_failure(queue, max, error))?;
         self.record_reply(queue, part, &claimed);
         if max > 0 {
             queue.claim_succeeded();
@@ -238,10 +238,12 @@ impl ClaimLoop {
         Ok(claimed)
     }
 
-    fn record_failure(&self, queue: &Queue, error: &StoreError) {
+    fn record_failure(&self, queue: &Queue, max: usize, error: &StoreError) {
         let worker = self.worker();
         worker.contact.record_failure(&queue.name, worker.store());
-        worker.giving_way.record_failure(RECEIVE, &queue.name, queue.claim_failed(), error);
+        if max > 0 {
+            worker.giving_way.record_failure(RECEIVE, &queue.name, queue.claim_failed(), error);
+        }
         if error.may_be_applied() {
             queue.reply_lost(worker.config.lease, Instant::now());
         }

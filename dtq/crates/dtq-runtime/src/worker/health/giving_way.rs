@@ -17,7 +17,7 @@ use tokio::time::Instant;
 const FIRST_PAUSE: Duration = Duration::from_secs(2);
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 
-/// How long a fault is remembered and reported after its latest failure.
+/// How long a fault is remembered and reported after its latest pause began.
 const MEMORY: Duration = Duration::from_secs(300);
 
 #[derive(Debug)]
@@ -63,6 +63,9 @@ impl GivingWay {
     ) -> bool {
         if is_refusal(error) || !self.has_sent_heartbeats(queue, since) {
             return false;
+        }
+        if self.is_pausing() && self.failing_operation() == Some(operation) {
+            return true;
         }
         let mut fault = lock(&self.fault);
         let earlier = fault.take().filter(|fault| fault.failed_at.elapsed() < MEMORY);

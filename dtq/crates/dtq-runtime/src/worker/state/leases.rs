@@ -28,6 +28,8 @@ struct OwnedLease {
     started: Option<(&'static str, Timestamp)>,
     /// When the last renewal began; `None` if the lease must be renewed at once.
     renewed: Option<Instant>,
+    /// True if the worker lets the lease expire.
+    is_abandoned: bool,
     token: CancellationToken,
     /// The reason, if cancellation of the task was requested.
     cancelled: Option<String>,
@@ -96,7 +98,15 @@ impl OwnedLeases {
         } else {
             Some(Instant::now())
         };
-        let owned = OwnedLease { lease, started, renewed, token: token.clone(), cancelled: None, isolation };
+        let owned = OwnedLease {
+            lease,
+            started,
+            renewed,
+            is_abandoned: false,
+            token: token.clone(),
+            cancelled: None,
+            isolation,
+        };
         if let Some(superseded) = state.leases.insert(owned.lease.grant, owned) {
             superseded.token.cancel();
             self.cancellations.send_replace(());
@@ -142,7 +152,7 @@ impl OwnedLeases {
         let mut due = Vec::new();
         for owned in state.leases.values_mut() {
             let is_due = owned.renewed.is_none_or(|renewed| now - renewed >= age);
-            if !is_due || except.contains(owned.lease.task_id.queue()) {
+            if !is_due || owned.is_abandoned || except.contains(owned.lease.task_id.queue()) {
                 continue;
             }
             owned.renewed = Some(now);
@@ -151,6 +161,13 @@ impl OwnedLeases {
             due.push(owned.lease.clone());
         }
         due
+    }
+
+    /// Stops renewing a lease. It stays listed, because its task would otherwise look like a lost delivery.
+    pub(crate) fn abandon(&self, lease: &Lease) {
+        if let Some(owned) = lock(&self.state).get(lease) {
+            owned.is_abandoned = true;
+        }
     }
 
     /// Removes a settled lease.

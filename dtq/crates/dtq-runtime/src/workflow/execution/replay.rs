@@ -64,11 +64,7 @@ impl Execution {
             } else {
                 self.function.flow.shared().trace.difference_accepted();
                 let checked = differences.extra.iter().try_for_each(Issued::check);
-                checked.map_err(|stop| match stop {
-                    Stop::Failed(reason) => Stop::InvalidCallInReplay(reason),
-                    blocked => blocked,
-                })?;
-                self.record(None, differences.extra).map_err(|stop| match stop {
+                checked.and_then(|()| self.record(None, differences.extra)).map_err(|stop| match stop {
                     Stop::Failed(reason) => Stop::InvalidCallInReplay(reason),
                     other => other,
                 })?;
