@@ -70,14 +70,12 @@ impl Model {
 
     pub(super) fn requeue(&mut self, number: usize) {
         self.unlist(number);
-        let now = self.now;
         let task = self.task(number);
         let restart = task.status == Status::Succeeded;
         task.lives = (task.lives.0 + 1, task.lives.1 + task.attempt);
         (task.attempt, task.crashes) = (1, 0);
-        task.new.ttl.take_if(|_| task.status == Status::Expired);
         task.status = Status::Queued;
-        task.expires = task.new.ttl.map_or(Ticks::MAX, |ttl| now + ttl);
+        (task.new.ttl, task.expires) = (None, Ticks::MAX);
         task.forgotten = Ticks::MAX;
         task.result = false;
         task.cancel_requested = false;

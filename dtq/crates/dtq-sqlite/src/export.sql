@@ -51,7 +51,7 @@ WITH derived AS (
            status NOT IN (:delayed, :retrying, :waiting, :queued, :running) AS has_finished,
            flags & (:KNOWN_AS_WORKFLOW | :STARTED) <> 0 AS is_workflow, (key & ~:PARKED) >> :SEQUENCE_BITS AS rank,
            iif(flags & :STARTED, NULL,
-               coalesce(ttl_from, max(enqueued_at, requeued_at)) + min(ttl_ms, :NEVER)) AS ttl_end,
+               coalesce(ttl_from, enqueued_at) + min(ttl_ms, :NEVER)) AS ttl_end,
            substr(payload, 1, 8) = CAST('"pruned:' AS BLOB) AS is_pruned
     FROM tasks
 ), own_keys AS NOT MATERIALIZED (

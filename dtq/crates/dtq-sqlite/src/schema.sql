@@ -112,9 +112,7 @@ CREATE TABLE tasks (
 CREATE INDEX tasks_by_status ON tasks (queue, status, key);
 -- The ready tasks that can expire, by the end of their time to live: see expiry.rs. A partial index needs literals:
 -- status 3 is `queued`, and 640 is the flags RECLAIMED and STARTED.
-CREATE INDEX tasks_by_expiry ON tasks
-    (queue, (coalesce(ttl_from, CASE WHEN requeued_at > enqueued_at THEN requeued_at ELSE enqueued_at END) + ttl_ms),
-     seq)
+CREATE INDEX tasks_by_expiry ON tasks (queue, (coalesce(ttl_from, enqueued_at) + ttl_ms), seq)
     WHERE ttl_ms < 99999999999999 AND status = 3 AND flags & 640 = 0;
 -- The tasks that can overtake other due tasks, see claim.rs. Status 2 is `delayed`, and 5 is `retrying`.
 CREATE INDEX tasks_urgent ON tasks (queue, coalesce(new_priority, priority), key)

@@ -470,7 +470,7 @@ impl Head {
 
     /// Returns when the time to live ends. A requeue or a merged call starts it again.
     pub(crate) fn expires_at(&self) -> Option<Timestamp> {
-        let began = self.ttl_from.unwrap_or(self.enqueued_at.max(self.requeued_at));
+        let began = self.ttl_from.unwrap_or(self.enqueued_at);
         if self.flags.is_started_workflow() {
             return None;
         }

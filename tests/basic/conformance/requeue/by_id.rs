@@ -26,7 +26,8 @@ fn finished() -> impl Iterator<Item = Status> {
 async fn any_finished_task_can_be(w: &World) {
     for status in finished() {
         let id = w.create_with_status(status).await.id;
-        let before = w.record(&id).await;
+        let mut before = w.record(&id).await;
+        before.policy.ttl = None;
         assert_eq!(w.act_on(&id, from(RequeueFrom::Finished)).await, ActionOutcome::Done, "{status}");
         let after = w.record(&id).await;
         assert_eq!((after.status, after.attempt), (Status::Queued, 1), "{status}");

@@ -131,24 +131,18 @@ async fn every_end_keeps_count(w: &World) {
     }
 }
 
-async fn a_time_to_live_starts_again(w: &World) {
+async fn the_time_to_live_is_removed(w: &World) {
     let ttl = Duration::from_secs(600);
     let old = w.running(task("a").ttl(ttl)).await;
     w.fail(&old).await;
     w.advance(10 * ttl);
     w.requeue(&old.lease.task_id).await;
-    w.advance(ttl / 2);
+    w.advance(10 * ttl);
     let again = w.claim_one().await;
     assert_eq!(again.enqueued_at, old.enqueued_at, "the time of acceptance is what it was");
-    w.retry(&again, Duration::ZERO).await;
-    w.advance(ttl);
-    assert!(w.claim(1).await.is_empty());
-    assert_eq!(w.status(&old.lease.task_id).await, Status::Expired);
-    w.requeue(&old.lease.task_id).await;
-    w.advance(ttl + Duration::from_secs(1));
-    assert!(w.claim(1).await.is_empty());
-    assert_eq!(w.status(&old.lease.task_id).await, Status::Expired, "queued all the time");
-    assert_eq!(lives_of(w, &old.lease.task_id).await.times, 2);
+    w.retry(&again, ttl).await;
+    w.advance(10 * ttl);
+    assert_eq!(w.claim_one().await.expires_at, None);
 }
 
 async fn a_requeued_task_has_no_end_of_its_earlier_run(w: &World) {
@@ -229,7 +223,7 @@ on_all_stores! {
     a_retry_keeps_count,
     a_snooze_a_release_and_a_reclaim_keep_the_history,
     every_end_keeps_count,
-    a_time_to_live_starts_again,
+    the_time_to_live_is_removed,
     a_requeued_task_has_no_end_of_its_earlier_run,
     the_history_is_bounded_over_all_lives_and_the_count_is_not,
     no_record_is_left_of_one_whose_retention_is_zero,

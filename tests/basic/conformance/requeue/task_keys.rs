@@ -20,7 +20,7 @@ async fn a_requeued_task_takes_its_keys_again(w: &World) {
     assert_eq!(w.enqueue_again(task("a").unique("u")).await, existing(id));
 }
 
-async fn a_requeued_task_has_the_time_to_live_of_the_call_and_no_more(w: &World) {
+async fn a_requeue_also_removes_the_time_to_live_of_a_merged_call(w: &World) {
     let id = w.enqueue(replacing().ttl(20 * MINUTE)).await;
     w.advance(15 * MINUTE);
     assert_eq!(w.enqueue_again(replacing().ttl(20 * MINUTE)).await, existing(&id));
@@ -28,8 +28,7 @@ async fn a_requeued_task_has_the_time_to_live_of_the_call_and_no_more(w: &World)
 
     w.advance(60 * MINUTE);
     w.requeue(&id).await;
-    let requeued = w.claim_one().await;
-    w.assert_left(requeued.expires_at.map(|end| end.since(requeued.claimed_at)), 20 * MINUTE);
+    assert_eq!(w.claim_one().await.expires_at, None);
 }
 
 async fn of_many_dead_letters_the_latest_is_requeued(w: &World) {
@@ -92,7 +91,7 @@ async fn a_task_is_not_requeued_while_another_has_its_idempotency_key(w: &World)
 on_all_stores! {
     a_task_is_not_requeued_while_another_has_its_idempotency_key,
     a_requeued_task_takes_its_keys_again,
-    a_requeued_task_has_the_time_to_live_of_the_call_and_no_more,
+    a_requeue_also_removes_the_time_to_live_of_a_merged_call,
     of_many_dead_letters_the_latest_is_requeued,
     a_dead_letter_stays_superseded_when_the_later_task_is_gone,
     a_requeue_with_new_arguments_does_not_discard_a_superseded_dead_letter,

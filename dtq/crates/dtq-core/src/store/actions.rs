@@ -75,8 +75,8 @@ impl From<TaskId> for Target {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TaskAction {
     /// Returns finished tasks to the end of their priority level in the queue: `queued`, with attempt 1 and all
-    /// attempts of the policy. The record of earlier attempts is kept. The time to live starts again, but an expired
-    /// task loses it. The queue's depth limit does not apply.
+    /// attempts of the policy. The record of earlier attempts is kept. The task loses its time to live. The queue's
+    /// depth limit does not apply.
     ///
     /// A task is not requeued while another task owns one of its keys: [`ActionOutcome::KeyConflict`]. If its key
     /// merges calls, only the task with the latest call is requeued: [`ActionOutcome::Superseded`].

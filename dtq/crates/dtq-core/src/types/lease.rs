@@ -56,7 +56,7 @@ pub struct Delivery {
     pub policy: Policy,
     /// When the task was enqueued.
     pub enqueued_at: Timestamp,
-    /// When the time to live ends; `None` if it is unlimited. A requeue starts it again.
+    /// When the time to live ends; `None` if it is unlimited. A requeue removes it.
     pub expires_at: Option<Timestamp>,
     /// When the task became ready: it was enqueued, became due, was requeued, or was reclaimed. Neither a release nor
     /// a rate limit changes this time.

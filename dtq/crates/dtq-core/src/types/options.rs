@@ -118,7 +118,7 @@ buildable!(
         /// The schedule that enqueued this task, if its next run should replace the task's retries.
         #[doc(hidden)]
         pub schedule: Option<String>,
-        /// How long the call has waited in an outbox. That counts towards its time to live, but not after a requeue.
+        /// How long the call has waited in an outbox. That counts towards its time to live.
         pub(crate) age: Duration,
         /// The metadata. The client adds inherited pairs and those of its hook.
         pub metadata: Metadata,

@@ -404,7 +404,7 @@ buildable!(
         /// The number of attempts before the last requeue. [`Record::attempt`] counts only those since. If the task was
         /// cancelled or expired while it waited for an attempt, that attempt is included.
         pub attempts: u32,
-        /// When it was last requeued. The time to live starts here.
+        /// When it was last requeued.
         pub at: Timestamp,
     }
 );

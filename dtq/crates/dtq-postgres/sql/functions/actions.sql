@@ -126,8 +126,8 @@ BEGIN
 
     _task.requeues := _task.requeues + 1;
     _task.requeued_at := clock();
-    _task.ttl_ms := CASE WHEN _task.status <> 'expired' THEN _task.ttl_ms END;
-    _task.expires_at := CASE WHEN NOT _task.workflow_started THEN _task.requeued_at + millis(_task.ttl_ms) END;
+    _task.ttl_ms := NULL;
+    _task.expires_at := NULL;
     _task.earlier_attempts := least(coalesce(_task.earlier_attempts, 0) + _task.attempt, max_counter());
     _task.attempt := 1;
     _task.crashes := 0;

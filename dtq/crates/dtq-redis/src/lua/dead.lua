@@ -67,8 +67,8 @@ local function reset(q, task, changes)
   options.requeued = { times + 1, attempts + task.attempt, q.now }
   options.was_step = options.step or options.was_step
   task.record.cancel = nil
+  options.ttl = nil
   options.ttl_from = nil
-  if task.status == 'expired' then options.ttl = nil end
   options.crashes = nil
   options.first_claimed = nil
   options.step = changes.step

@@ -139,17 +139,10 @@ function tasks.enqueued_at(task)
   return task.options.enqueued or ready.time(task.id)
 end
 
--- Returns the time from which the time to live of a task counts.
-local function ttl_start(task)
-  local options = task.options
-  if options.ttl_from then return options.ttl_from end
-  if options.requeued then return options.requeued[3] end -- the time of the latest requeue
-  return tasks.enqueued_at(task)
-end
-
 -- Returns the time after which a task must not start, or nil.
 function tasks.deadline(task)
-  if task.options.ttl and not tasks.is_started_workflow(task) then return task.options.ttl + ttl_start(task) end
+  if not task.options.ttl or tasks.is_started_workflow(task) then return nil end
+  return task.options.ttl + (task.options.ttl_from or tasks.enqueued_at(task))
 end
 
 -- Returns whether the time to live of a task has ended. It does not apply to a reclaimed task, which had started.

@@ -11,7 +11,7 @@ use super::change::{change_task, refusal_of_change};
 use super::claim::promote_task;
 use super::transitions::TaskEnd;
 use crate::errors::JobResult;
-use crate::task_format::{DISCARDED, Head, OPEN, RESUMED, TaskFlags, millis, place, status_code};
+use crate::task_format::{DISCARDED, Head, OPEN, RESUMED, TaskFlags, place, status_code};
 use crate::transaction::{QueueTxn, Shared, Txn, View};
 
 /// The reply for one task, and whether the task changed.
@@ -251,7 +251,7 @@ pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]
     let sql = "UPDATE tasks SET status = :queued, key = :key, settled = :open, attempt = 1, requeues = requeues + 1,
                    earlier = earlier + attempt, requeued_at = :now, started_at = :now, discarded_at = NULL,
                    cancel_reason = NULL, result = NULL, crashes = 0,
-                   flags = flags & ~:cleared, wait_ms = NULL, ttl_from = NULL, ttl_ms = :ttl
+                   flags = flags & ~:cleared, wait_ms = NULL, ttl_from = NULL, ttl_ms = NULL
                WHERE seq = :seq";
     let now = txn.now.as_millis();
     let restart = mode == RequeueMode::Restart || head.status == Status::Succeeded;
@@ -269,7 +269,6 @@ pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]
         ":open": OPEN,
         ":now": now,
         ":cleared": cleared.bits(),
-        ":ttl": head.policy.ttl.filter(|_| head.status != Status::Expired).map(millis),
     };
     txn.conn.execute(sql, params)?;
     if let Some(payload) = payload {

@@ -14,7 +14,7 @@ use crate::task_format::{Head, TaskFlags, head, sql_int, status_code};
 /// [`Head::expires_at`] in SQL.
 macro_rules! expires_at {
     () => {
-        "coalesce(ttl_from, CASE WHEN requeued_at > enqueued_at THEN requeued_at ELSE enqueued_at END) + ttl_ms"
+        "coalesce(ttl_from, enqueued_at) + ttl_ms"
     };
 }
 
