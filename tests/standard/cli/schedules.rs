@@ -41,6 +41,14 @@ async fn schedules_are_added_listed_and_changed(w: &World) {
     ] {
         assert_eq!(listed[name], value, "{name}");
     }
+    for options in [["--cron=0 3 * * *", "--priority=8"], ["--cron=0 4 * * *", "--group=acme"]] {
+        fixture.dtq(&[&["schedule", "change"], &ADD[2..], &options[..]].concat());
+    }
+    let spec = w.client().schedules().list().await.unwrap().remove(0);
+    assert_eq!(spec.description, "0 4 * * * (Europe/Berlin)");
+    let spec = spec.schedule.spec;
+    assert_eq!((spec.priority.level(), spec.group.as_deref(), spec.overlap.as_str()), (8, Some("acme"), "skip"));
+
     let change = ["schedule", "change", "nightly", "quick", r#"{"n":1}"#, "--queue=high", "--every", "15m", "--json"];
     let changed = json_lines(&fixture.dtq(&change).out).remove(0);
     assert_eq!((&changed["id"], &changed["description"]), (&"high:nightly".into(), &"every 15m".into()));

@@ -74,7 +74,7 @@ async fn a_queue_is_paused_and_limited(w: &World) {
 async fn a_schedule_is_added_changed_run_and_removed(w: &World) {
     let api = Api::new(w).await;
     let add = "POST /schedules";
-    let nightly = |cron| json!({ "name": "a.b:c", "queue": "high", "task": "x", "cron": cron, "overlap": "skip" });
+    let nightly = |cron| json!({ "name": "a.b:c", "task": "x", "cron": cron, "overlap": "skip" });
     api.refuses(add, nightly("61 2 * * *"), "/cron", "61").await;
     api.refuses(add, json!({ "name": "a", "task": "x", "cron": "0 2 * * *", "tz": "Mars/Base" }), "/tz", "zone").await;
     api.refuses(
@@ -84,9 +84,12 @@ async fn a_schedule_is_added_changed_run_and_removed(w: &World) {
         "`unique`",
     )
     .await;
+    let moved =
+        json!({ "name": "a", "task": "web_number", "payload": { "number": 7 }, "queue": "high", "every": "1h" });
+    api.refuses(add, moved, "/queue", "a second schedule").await;
     assert_eq!(api.expect(200, add, nightly("30 2 * * *")).await["overlap"], "skip");
     api.expect(409, add, nightly("30 3 * * *")).await;
-    let path = "/schedules/high:a.b:c";
+    let path = "/schedules/default:a.b:c";
     let hourly = json!({ "task": "web_number", "payload": { "number": 7 }, "group": "g", "every": "1h" });
     assert_eq!(api.expect(200, &format!("PUT {path}"), hourly).await["every_ms"], 3_600_000);
     assert_eq!(api.client.schedules().list().await.unwrap()[0].schedule.spec.new_task().group.as_deref(), Some("g"));
@@ -95,7 +98,7 @@ async fn a_schedule_is_added_changed_run_and_removed(w: &World) {
     assert_eq!(api.expect(200, &format!("POST {path}/pause"), json!({})).await["paused"], true);
     assert_eq!(api.expect(200, &format!("POST {path}/resume"), json!({})).await["paused"], false);
     api.expect(200, &format!("POST {path}/run"), json!({})).await;
-    assert_eq!(w.claim_one_of("high").await.payload, r#"{"number":7}"#);
+    assert_eq!(w.claim_one().await.payload, r#"{"number":7}"#);
     assert_eq!(api.send(&format!("DELETE {path}?reason=over"), &OPERATOR, "").await.status, 200);
     assert_eq!(api.send(&format!("GET {path}"), &OPERATOR, "").await.status, 404);
     assert_eq!(api.get("/audit").await["items"][0]["reason"], "over");

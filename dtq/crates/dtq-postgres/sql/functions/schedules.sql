@@ -32,8 +32,8 @@ BEGIN
     SELECT * INTO _schedule FROM schedules WHERE queue = _queue AND name = _name;
 END $$;
 
--- Makes the next claim compute the next run: from now, or with `_keeps_due_runs` from the time up to which all runs have
--- been handled. `next_at` is NULL until a worker has computed it.
+-- Makes the next claim compute the next run: from now, or with `_keeps_due_runs` from the time up to which all runs
+-- have been handled. `next_at` is NULL until a worker has computed it.
 CREATE FUNCTION restart_schedule(_queue int, _name text, _keeps_due_runs boolean) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     UPDATE schedules

@@ -111,7 +111,11 @@ impl Definition {
                 return Err(CallError::InSchedule(option));
             }
         }
-        self.resolve(client, call)
+        let task = self.resolve(client, call)?;
+        if !self.is_unknown {
+            crate::client::schedules::check_queue(&task, &self.queue)?;
+        }
+        Ok(task)
     }
 
     /// Returns arguments that were written as JSON in their stored form. Only their types show where the secrets are.

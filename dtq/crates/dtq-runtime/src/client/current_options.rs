@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use dtq_core::store::{Store, StoreError};
-use dtq_core::types::{FailureHandler, Policy, Priority, ScheduleSpec};
+use dtq_core::types::{FailureHandler, OwnOptions, Policy, Priority, ScheduleSpec};
 use serde::Deserialize;
 
 use crate::task::definition::TaskDef;
@@ -44,5 +44,25 @@ impl CurrentOptions {
         inherit(&mut policy.retention, self.policy.retention, own.retention);
         inherit(&mut policy.dead_letter, self.policy.dead_letter, own.dead_letter);
         spec.on_failure = self.on_failure.clone().map(Arc::new);
+    }
+}
+
+/// Gives a schedule the options that only the call of an `earlier` one has set.
+pub(super) fn keep_options_of_call(spec: &mut ScheduleSpec, earlier: &ScheduleSpec) {
+    let ScheduleSpec { priority, policy, .. } = *earlier;
+    let on_failure = spec.on_failure.as_deref().cloned();
+    CurrentOptions { priority: priority.level(), policy, on_failure }.apply_to(spec);
+    spec.own_options = spec.own_options.zip(earlier.own_options).map(|(new, old)| OwnOptions {
+        priority: new.priority || old.priority,
+        max_attempts: new.max_attempts || old.max_attempts,
+        max_crashes: new.max_crashes || old.max_crashes,
+        ttl: new.ttl || old.ttl,
+        retention: new.retention || old.retention,
+        dead_letter: new.dead_letter || old.dead_letter,
+    });
+    spec.policy.timeout = spec.policy.timeout.or(policy.timeout);
+    spec.group = spec.group.take().or_else(|| earlier.group.clone());
+    if spec.metadata.is_empty() {
+        spec.metadata = earlier.metadata.clone();
     }
 }

@@ -28,7 +28,7 @@ mod queue;
 mod replies;
 mod report_reader;
 mod request;
-mod schedules;
+pub(crate) mod schedules;
 pub mod validation;
 mod watch;
 

@@ -11,7 +11,7 @@ use dtq_core::types::{
     stored_secrets,
 };
 
-use super::current_options::CurrentOptions;
+use super::current_options::{self, CurrentOptions};
 use super::{Call, Client, EnqueueError, Handle};
 use crate::secret::{KEY_RING, KeyRing};
 use crate::task::definition::Task;
@@ -76,6 +76,16 @@ pub struct NewSchedule {
     spec: ScheduleSpec,
 }
 
+/// Refuses the task of a schedule unless it is in the queue of its definition.
+pub(crate) fn check_queue(task: &NewTask, own_queue: &str) -> Result<(), EnqueueError> {
+    if task.queue.as_str() == own_queue {
+        return Ok(());
+    }
+    let rule = "the same name in another queue would be a second schedule: leave out this option, and let the task \
+                enqueue its work in the other queue";
+    Err(EnqueueError::Invalid { task: task.task.clone(), option: "queue", rule })
+}
+
 impl NewSchedule {
     /// Creates a schedule that enqueues `call` at each run.
     ///
@@ -88,11 +98,7 @@ impl NewSchedule {
         let encode: &dyn Fn() -> _ = &|| call.new_task(usize::MAX);
         // No key is needed, because a task with a secret is rejected.
         let task = KEY_RING.sync_scope(KeyRing::empty(), encode)?;
-        if task.queue.as_str() != T::DEF.queue {
-            let rule = "the same name in another queue would be a second schedule: leave out this option, and let the \
-                        task enqueue its work in the other queue";
-            return Err(EnqueueError::Invalid { task: task.task, option: "queue", rule }.into());
-        }
+        check_queue(&task, T::DEF.queue)?;
         if call.options.deadline.is_some() {
             let rule = "the runs of a schedule come after this deadline: remove it, or set a `ttl`";
             return Err(EnqueueError::Invalid { task: task.task, option: "within", rule }.into());
@@ -126,6 +132,16 @@ impl NewSchedule {
             return Err(EnqueueError::Invalid { task: task.task, option: "arguments", rule }.into());
         }
         Ok(Self { spec: ScheduleSpec::new(name, recurrence.timing().clone(), task)? })
+    }
+
+    /// Keeps the options that the call of an `earlier` schedule has set, unless this one's call sets them too.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn keeping_options_of(mut self, earlier: &ScheduleSpec) -> Self {
+        if self.spec.task == earlier.task {
+            current_options::keep_options_of_call(&mut self.spec, earlier);
+        }
+        self
     }
 
     /// Sets what happens to runs that were missed because no worker was running. The default is one task for all of

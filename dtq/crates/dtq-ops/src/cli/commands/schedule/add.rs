@@ -6,16 +6,17 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{ArgGroup, Args};
 use dtq_core::internal::times::duration;
 use dtq_core::schedule::Recurrence;
-use dtq_core::types::{MissedRunPolicy, OverlapPolicy, Timing};
+use dtq_core::types::{MissedRunPolicy, NewTask, OverlapPolicy, ScheduleId, ScheduleSpec, Timing};
 use dtq_runtime::client::NewSchedule;
 use dtq_runtime::registry::definition::Definition;
 
-use super::{or_cli_error, print_json};
+use super::{or_cli_error, stored};
 use crate::cli::call_options::ScheduleOptionArgs;
 use crate::cli::commands::enqueue::CallArgs;
 use crate::cli::error::{CliError, CliResult};
 use crate::cli::session::Session;
 use crate::text::times::absolute;
+use crate::views::ScheduleView;
 
 /// The schedule to add or to change.
 #[derive(Debug, Clone, Args)]
@@ -35,22 +36,23 @@ pub(in crate::cli) struct ScheduleArgs {
     #[arg(long, value_name = "EXPRESSION", conflicts_with = "every")]
     cron: Option<String>,
 
-    /// The time zone of the cron expression, such as Europe/Berlin
-    #[arg(long, value_name = "ZONE", default_value = Timing::UTC, conflicts_with = "every")]
-    tz: String,
+    /// The time zone of the cron expression, such as Europe/Berlin; UTC for a new schedule
+    #[arg(long, value_name = "ZONE", conflicts_with = "every")]
+    tz: Option<String>,
 
     /// An interval such as 15m, instead of a cron expression
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     every: Option<Duration>,
 
     /// What to do about runs that were missed because no worker was running: skip them, enqueue one task, or one task
-    /// for each
-    #[arg(long, default_value = "once", value_parser = one_of(MissedRunPolicy::ALL, MissedRunPolicy::as_str))]
-    missed: MissedRunPolicy,
+    /// for each; `once` for a new schedule
+    #[arg(long, value_parser = one_of(MissedRunPolicy::ALL, MissedRunPolicy::as_str))]
+    missed: Option<MissedRunPolicy>,
 
-    /// What to do when a run is due and the previous task is not finished: enqueue a task anyway, or skip the run
-    #[arg(long, default_value = "allow", value_parser = one_of(OverlapPolicy::ALL, OverlapPolicy::as_str))]
-    overlap: OverlapPolicy,
+    /// What to do when a run is due and the previous task is not finished: enqueue a task anyway, or skip the run;
+    /// `allow` for a new schedule
+    #[arg(long, value_parser = one_of(OverlapPolicy::ALL, OverlapPolicy::as_str))]
+    overlap: Option<OverlapPolicy>,
 
     /// The reason, for the audit log
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
@@ -82,30 +84,40 @@ impl ScheduleArgs {
         &self.call.task
     }
 
-    /// Adds or changes the schedule, and prints its next run.
+    /// Adds or changes the schedule, and prints its next run. A change keeps the options that are not given.
     pub(super) async fn run(&self, session: &mut Session, mode: Mode) -> CliResult {
+        let task = self.call.task(session, &self.options.0, Definition::resolve_scheduled).await?;
+        let id = ScheduleId::new(task.queue.clone(), &self.name).map_err(CliError::usage)?;
+        let schedules = session.client_with_actor().schedules().reason(&*self.reason);
+        let result = match mode {
+            Mode::Add => schedules.add(self.schedule(task, None)?).await.map(drop),
+            Mode::Change => {
+                let earlier = stored(session, &id).await?.schedule.spec;
+                schedules.change(self.schedule(task, Some(&earlier))?.keeping_options_of(&earlier)).await
+            }
+        };
+        or_cli_error(session, result).await?;
+        let info = stored(session, &id).await?;
+        if self.json {
+            return session.out.json(&ScheduleView::new(&info));
+        }
+        let next = info.next.map(|at| format!("; next run at {}", absolute(at))).unwrap_or_default();
+        session.out.line(&format!("{id}: {}{next}", info.description))
+    }
+
+    fn schedule(&self, task: NewTask, earlier: Option<&ScheduleSpec>) -> CliResult<NewSchedule> {
+        let earlier_zone = match earlier.map(|spec| &spec.timing) {
+            Some(Timing::Cron { zone, .. }) => zone,
+            _ => Timing::UTC,
+        };
         let recurrence = match &self.cron {
-            Some(expression) => Recurrence::cron(expression, &self.tz),
+            Some(expression) => Recurrence::cron(expression, self.tz.as_deref().unwrap_or(earlier_zone)),
             // clap requires either `--cron` or `--every`.
             None => Recurrence::every(self.every.unwrap_or_default()),
         };
         let recurrence = recurrence.map_err(CliError::usage)?;
-        let description = recurrence.to_string();
-        let next = recurrence.next_after(session.now().await?);
-        let task = self.call.task(session, &self.options.0, Definition::resolve_scheduled).await?;
         let schedule = NewSchedule::from_task(&self.name, recurrence, task).map_err(CliError::usage)?;
-        let schedule = schedule.missed(self.missed).overlap(self.overlap);
-        let id = schedule.id().clone();
-        let schedules = session.client_with_actor().schedules().reason(&*self.reason);
-        let result = match mode {
-            Mode::Add => schedules.add(schedule).await.map(drop),
-            Mode::Change => schedules.change(schedule).await,
-        };
-        or_cli_error(session, result).await?;
-        if self.json {
-            return print_json(session, &id).await;
-        }
-        let next = next.map(|at| format!("; next run at {}", absolute(at))).unwrap_or_default();
-        session.out.line(&format!("{id}: {description}{next}"))
+        let missed = self.missed.or(earlier.map(|spec| spec.missed)).unwrap_or_default();
+        Ok(schedule.missed(missed).overlap(self.overlap.or(earlier.map(|spec| spec.overlap)).unwrap_or_default()))
     }
 }

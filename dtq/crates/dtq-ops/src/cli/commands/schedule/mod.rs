@@ -6,7 +6,7 @@ mod list;
 
 use clap::Subcommand;
 use dtq_core::types::ScheduleId;
-use dtq_runtime::client::ScheduleError;
+use dtq_runtime::client::{ScheduleError, ScheduleInfo};
 
 use crate::cli::commands::PauseAction;
 use crate::cli::error::{CliError, CliResult};
@@ -26,7 +26,7 @@ pub(in crate::cli) enum ScheduleCommand {
     Resume(actions::Selection),
     /// Add a schedule
     Add(add::ScheduleArgs),
-    /// Replace the timing, task or options of a schedule that was added at run time
+    /// Change a schedule that was added at run time; it keeps the options that are not given
     Change(add::ScheduleArgs),
     /// Remove schedules that were added at run time, after a confirmation
     Remove(actions::Remove),
@@ -71,10 +71,15 @@ async fn not_found(session: &Session, id: &ScheduleId) -> CliError {
     unknown("schedule", &id.to_string(), &known, &format!("Run `{} schedule list` to list them", session.program))
 }
 
-/// Prints a schedule as it is after a change.
-async fn print_json(session: &mut Session, id: &ScheduleId) -> CliResult {
+async fn stored(session: &Session, id: &ScheduleId) -> CliResult<ScheduleInfo> {
     match session.client.schedules().get(id).await? {
-        Some(info) => session.out.json(&ScheduleView::new(&info)),
+        Some(info) => Ok(info),
         None => Err(not_found(session, id).await),
     }
+}
+
+/// Prints a schedule as it is after a change.
+async fn print_json(session: &mut Session, id: &ScheduleId) -> CliResult {
+    let info = stored(session, id).await?;
+    session.out.json(&ScheduleView::new(&info))
 }
