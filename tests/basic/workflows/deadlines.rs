@@ -219,6 +219,32 @@ async fn a_child_has_the_deadline_of_its_parent_even_while_that_is_paused(w: &Wo
     assert_eq!(fixture.probe.notes(), ["undo child"]);
 }
 
+#[dtq::task(queue = "children", timeout = "45m")]
+async fn flow_wrapping(flow: &Flow) -> Result<(), TaskError> {
+    flow.run(late("wrap")).await?;
+    Ok(())
+}
+
+#[dtq::task(timeout = "30m")]
+async fn saga_paid_gift(flow: &Flow) -> Result<(), TaskError> {
+    tokio::try_join!(flow.run(flow_wrapping::enqueue()), flow.run(note("pay")).pivot())?;
+    Ok(())
+}
+
+async fn the_pivot_of_a_parent_does_not_lift_the_deadline_of_its_child(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let handle = saga_paid_gift::enqueue().on(&fixture.client).await.unwrap();
+    let worker = worker_for(&fixture, &["default", "children"]).await;
+    fixture.probe.wait_for("pay", 1).await;
+    let child = fixture.client.handle::<()>(task_of_step(&fixture, handle.id(), 0).await);
+    waits_for(&child, "step_note").await;
+    worker.stop().await;
+    w.advance(HOUR);
+
+    claim_late_steps(&fixture, &["late"], 1).await;
+    assert_eq!(fixture.probe.notes(), ["pay"]);
+}
+
 on_all_stores! {
     neither_a_pivot_nor_another_step_starts_after_the_deadline,
     a_late_claim_that_is_released_does_not_count_as_a_start,
@@ -226,6 +252,7 @@ on_all_stores! {
     a_step_that_another_caller_needs_starts_after_the_deadline,
     a_retry_starts_after_the_deadline_only_if_a_compensation_needs_its_result,
     a_snooze_counts_as_a_start,
+    the_pivot_of_a_parent_does_not_lift_the_deadline_of_its_child,
     a_pivot_that_has_started_in_time_lifts_the_deadline,
     a_child_has_the_deadline_of_its_parent_even_while_that_is_paused,
 }

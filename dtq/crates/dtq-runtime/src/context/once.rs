@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtq_core::internal::{backoff, codec, lock};
-use dtq_core::store::{BeginOnceRequest, EndOnceRequest, OnceState, Result as StoreResult, Store};
+use dtq_core::store::{BeginOnceRequest, EndOnceRequest, OnceState, Result as StoreResult, Store, StoreError};
 use dtq_core::types::task_error::{ClassifiedError, IntoTaskError, TaskError};
-use dtq_core::types::{Lease, MAX_KEY_LEN};
+use dtq_core::types::{Lease, MAX_KEY_LEN, QueueName};
 use futures_util::TryFutureExt;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
 use super::progress::Reporting;
@@ -70,7 +71,11 @@ pub(crate) struct OnceStore {
     pub(crate) store: Arc<dyn Store>,
     /// See `WorkerState::key_waiters`.
     pub(crate) key_waiters: TaskTracker,
+    pub(crate) gives_way: GivesWay,
 }
+
+/// Records a call that has been failing on a queue since a time, and returns true if the worker must give way.
+pub(crate) type GivesWay = Arc<dyn Fn(&QueueName, Instant, &StoreError) -> bool + Send + Sync>;
 
 /// The results of `once`, as one attempt sees them.
 pub(crate) struct OnceResults {
@@ -131,12 +136,12 @@ impl OnceResults {
             },
         };
 
-        let Some(OnceStore { store, .. }) = &self.store else {
+        let Some(once_store) = &self.store else {
             *local_result = done.map(|(result, _)| result);
             return returned;
         };
         let end = EndOnceRequest { lease, key, run, done };
-        let ended = until_answered(|| store.end_once(end.clone())).await;
+        let ended = once_store.until_answered(&end.lease, || once_store.store.end_once(end.clone())).await;
         // The error of the work is returned even if the lease is lost.
         let value = returned?;
         let is_stored = ended.map_err(TaskError::new)?;
@@ -145,13 +150,12 @@ impl OnceResults {
 }
 
 /// Returns the stored result, or `None` if this attempt must run the work.
-async fn begin(
-    OnceStore { store, key_waiters }: &OnceStore,
-    request: &BeginOnceRequest,
-) -> Result<Option<Bytes>, ClassifiedError> {
+async fn begin(once_store: &OnceStore, request: &BeginOnceRequest) -> Result<Option<Bytes>, ClassifiedError> {
+    let OnceStore { store, key_waiters, .. } = once_store;
     let mut tries = 0;
     loop {
-        match until_answered(|| store.begin_once(request.clone())).await.map_err(TaskError::new)? {
+        let state = once_store.until_answered(&request.lease, || store.begin_once(request.clone())).await;
+        match state.map_err(TaskError::new)? {
             OnceState::Begun => return Ok(None),
             OnceState::Done(result) => return Ok(Some(result)),
             OnceState::Lost => return Err(lost(&request.key)),
@@ -161,20 +165,25 @@ async fn begin(
     }
 }
 
-/// Repeats a store call until the store applies or rejects it. A finished result must not be lost because the
-/// store is unreachable or needs an operator. The attempt's timeout and cancellation also end the retries.
-async fn until_answered<T, F>(mut call: impl FnMut() -> F) -> StoreResult<T>
-where
-    F: Future<Output = StoreResult<T>>,
-{
-    let mut tries = 0;
-    loop {
-        match call().await {
-            Err(error) if !error.is_call_specific() => {
-                tracing::debug!(%error, "running task could not reach the store; retrying");
-                pause(&mut tries).await;
+impl OnceStore {
+    /// Repeats a store call until the store applies or rejects it, or the worker gives way. A finished result must not
+    /// be lost because the store is unreachable or needs an operator. The attempt's timeout and cancellation also end
+    /// the retries.
+    async fn until_answered<T, F>(&self, lease: &Lease, mut call: impl FnMut() -> F) -> StoreResult<T>
+    where
+        F: Future<Output = StoreResult<T>>,
+    {
+        let (mut tries, mut failing_since) = (0, None);
+        loop {
+            let error = match call().await {
+                Err(error) if !error.is_call_specific() => error,
+                reply => return reply,
+            };
+            if (self.gives_way)(lease.task_id.queue(), *failing_since.get_or_insert_with(Instant::now), &error) {
+                return Err(error);
             }
-            reply => return reply,
+            tracing::debug!(%error, "running task could not reach the store; retrying");
+            pause(&mut tries).await;
         }
     }
 }

@@ -405,8 +405,8 @@ pub(super) fn output_of(task: &str, end: &StepEnd) -> Result<Box<RawValue>, Step
     if end.value.get().as_bytes() != PRUNED_RESULT {
         return result_of(task, end).map(ToOwned::to_owned);
     }
-    let message = "the task with its key has succeeded, but its result was pruned: raise `--retention-size`, or \
-                   return a smaller result";
+    let message = "the task with its key has succeeded, but its result was pruned: use a new key, and avoid this \
+                   with a higher `--retention-size` or a smaller result";
     Err(StepError { task: task.to_owned(), id: end.task.clone(), status: Status::Failed, message: message.to_owned() })
 }
 
@@ -863,6 +863,11 @@ impl Journal {
     /// Returns when a timeout cancels the workflow, or `None` if a cancellation would change nothing any more.
     pub(super) fn deadline(&self, timeout: Option<Duration>) -> Option<Timestamp> {
         if self.is_decided() { None } else { Some(self.started_at.unwrap_or(self.now).plus(self.timeout(timeout)?)) }
+    }
+
+    /// Returns the end of the recorded timeout, even if the workflow is already ending.
+    pub(super) fn recorded_deadline(&self) -> Option<Timestamp> {
+        Some(self.started_at?.plus(self.timeout(None)?))
     }
 
     /// Returns true if a cancellation would change nothing any more.

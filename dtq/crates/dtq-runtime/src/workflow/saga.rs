@@ -262,12 +262,10 @@ impl Journal {
         awaited
     }
 
-    /// Returns true if the compensation of the step with this number in the store needs the step's result.
-    pub(super) fn needs_result_of(&self, store_number: Number) -> bool {
-        self.saga.cleanups.iter().any(|(number, cleanup)| {
-            let is_step = self.tasks.get(number).is_some_and(|tasks| tasks.store_number == store_number);
-            is_step && cleanup.awaits_result()
-        })
+    /// Returns the store's numbers of the steps whose results a compensation would need.
+    pub(super) fn needed_results(&self) -> BTreeSet<Number> {
+        let cleanups = self.saga.cleanups.iter().filter(|(_, cleanup)| cleanup.awaits_result());
+        cleanups.filter_map(|(number, _)| Some(self.tasks.get(number)?.store_number)).collect()
     }
 
     /// Groups the store's numbers of steps by how they are cancelled.

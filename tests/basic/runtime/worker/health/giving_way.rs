@@ -62,6 +62,20 @@ async fn the_only_worker_uses_no_attempt_and_continues_after_its_repair(w: &Worl
     assert_eq!(faults(&fixture).await, [""; 0]);
 }
 
+async fn a_shutdown_releases_the_tasks_that_were_never_received(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let faulty = SimulatedProcess::new(w);
+    let worker = faulty.worker(fixture.app(), WorkerFixture::defaults()).await;
+    faulty.lose_replies_above(LIMIT);
+    let handle = enqueue_large(&fixture).await;
+    lasting(3 * SECOND).await;
+    assert_eq!(w.status(handle.id()).await, Status::Running);
+    worker.stop().await;
+
+    fixture.process().await;
+    assert_eq!(handle.result(SECOND).await.unwrap(), 1);
+}
+
 async fn a_healthy_worker_gets_the_tasks_that_another_cannot_settle(w: &World) {
     let fixture = WorkerFixture::new(w);
     let faulty = fixture.process().await;
@@ -81,7 +95,7 @@ async fn a_healthy_worker_gets_the_tasks_that_another_cannot_settle(w: &World) {
     assert_eq!(faults(&fixture).await, ["settle tasks"]);
 
     faulty.reconnect();
-    lasting(10 * SECOND).await;
+    lasting(20 * SECOND).await;
     assert_eq!(faults(&fixture).await, [""; 0]);
 }
 
@@ -102,6 +116,34 @@ async fn a_healthy_worker_gets_the_task_whose_checkpoint_another_cannot_read(w: 
     assert_eq!(w.status(handle.id()).await, Status::Running);
     fixture.process().await;
     assert_eq!(handle.result(12 * SECOND).await.unwrap(), 2);
+}
+
+#[dtq::task]
+async fn reports_and_guards(ctx: &Context) -> Result<u32, TaskError> {
+    ctx.checkpoint(&1)?;
+    ctx.flush().await?;
+    ctx.once(ctx.task_id().to_string(), 60 * SECOND, || async { Ok::<_, TaskError>(()) }).await?;
+    Ok(ctx.attempt())
+}
+
+async fn assert_gives_way_without(w: &World, operation: &'static str) {
+    let fixture = WorkerFixture::new(w);
+    fixture.process().await.lose_requests_of(operation);
+    let handle = reports_and_guards::enqueue().on(&fixture.client).await.unwrap();
+    lasting(SECOND).await;
+    assert_eq!(w.status(handle.id()).await, Status::Running);
+    fixture.process().await;
+    assert!(handle.result(300 * SECOND).await.unwrap() > 1);
+    lasting(3 * SECOND).await;
+    assert_eq!(faults(&fixture).await.len(), 1);
+}
+
+async fn a_healthy_worker_gets_the_task_whose_reports_another_cannot_send(w: &World) {
+    assert_gives_way_without(w, "report").await;
+}
+
+async fn a_healthy_worker_gets_the_task_whose_result_of_once_another_cannot_store(w: &World) {
+    assert_gives_way_without(w, "end_once").await;
 }
 
 async fn no_worker_gives_way_because_of_an_outage(w: &World) {
@@ -125,7 +167,10 @@ async fn no_worker_gives_way_because_of_an_outage(w: &World) {
 on_simulated_time! {
     a_healthy_worker_gets_the_tasks_that_another_never_receives,
     the_only_worker_uses_no_attempt_and_continues_after_its_repair,
+    a_shutdown_releases_the_tasks_that_were_never_received,
     a_healthy_worker_gets_the_tasks_that_another_cannot_settle,
     a_healthy_worker_gets_the_task_whose_checkpoint_another_cannot_read,
+    a_healthy_worker_gets_the_task_whose_reports_another_cannot_send,
+    a_healthy_worker_gets_the_task_whose_result_of_once_another_cannot_store,
     no_worker_gives_way_because_of_an_outage,
 }

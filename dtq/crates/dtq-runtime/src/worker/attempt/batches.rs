@@ -114,6 +114,9 @@ impl Batches {
             shared_arguments: shared_arguments(&delivery.payload, options, key_ring),
         };
 
+        let wait_ends = delivery.claimed_at.plus(options.wait.min(self.max_wait));
+        let would_be_late = delivery.step_deadline.is_some_and(|deadline| deadline <= wait_ends);
+
         let mut open = lock(&self.open);
         let joined = open.batches.get(&key).cloned();
         let is_first = joined.is_none();
@@ -135,7 +138,7 @@ impl Batches {
         drop(members);
         open.tasks += 1;
 
-        if is_full {
+        if is_full || would_be_late {
             open.close(&batch);
         } else if open.tasks > self.slots.saturating_mul(count(options.size))
             && let Some(oldest) = open.batches.values().min_by_key(|other| other.number).cloned()

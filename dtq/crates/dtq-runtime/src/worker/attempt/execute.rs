@@ -19,9 +19,7 @@ use bytes::Bytes;
 use dtq_core::internal::simulation::in_process;
 use dtq_core::internal::{boxed, lock};
 use dtq_core::store::{Settlement, StoreError, Transition};
-use dtq_core::types::{
-    Backoff, Delivery, ErrorKind, Failure, Lease, Metadata, Record, Status, StepKind, TaskId, Timestamp,
-};
+use dtq_core::types::{Backoff, Delivery, ErrorKind, Failure, Lease, Metadata, Record, Status, StepKind, TaskId};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -33,7 +31,7 @@ use super::blocking::Handler;
 use super::settle::Finished;
 use super::{policy, run_handler};
 use crate::context::completion::Completion;
-use crate::context::once::OnceStore;
+use crate::context::once::{GivesWay, OnceStore};
 use crate::context::progress::Reporting;
 #[cfg(feature = "task-log")]
 use crate::context::task_log::AttemptLogs;
@@ -49,7 +47,7 @@ use crate::worker::state::capacity::{FunctionPermit, Permits, RunningPermit, Uns
 use crate::worker::state::isolation::IsolationGuard;
 use crate::worker::state::slots::Slot;
 use crate::workflow::attempt::cancel_all_steps;
-use crate::workflow::deadline::{self, Decision};
+use crate::workflow::deadline::{self, DeadlineChecker, Decision};
 
 /// How long a step waits if its deadline could not be checked.
 const DEADLINE_CHECK_DELAY: Duration = Duration::from_secs(2);
@@ -61,6 +59,7 @@ pub(crate) struct Executor {
     /// Receives finished attempts. The settler ends when all senders are dropped.
     finished: mpsc::UnboundedSender<Finished>,
     batches: Arc<Batches>,
+    deadlines: Arc<DeadlineChecker>,
 }
 
 /// The result of reading the checkpoint of an earlier attempt.
@@ -80,7 +79,7 @@ impl Executor {
         max_batch_wait: Duration,
     ) -> Self {
         let batches = Arc::new(Batches::new(worker.config.concurrency, max_batch_wait));
-        Self { worker, finished, batches }
+        Self { worker, finished, batches, deadlines: Arc::default() }
     }
 
     /// Starts an attempt in a new tokio task. `permits` are the worker's capacity for this task.
@@ -94,8 +93,8 @@ impl Executor {
         delivery.policy.timeout = delivery.policy.timeout_or(def.and_then(|def| def.policy.timeout));
         let started = def.map(|def| (def.name, delivery.claimed_at));
         let token = self.worker.leases.add(delivery.lease.clone(), started, isolation);
-        if let Some(deadline) = delivery.step_deadline.filter(|deadline| *deadline <= delivery.claimed_at) {
-            let check = self.clone().launch_if_exempt(deadline, delivery, token, permits);
+        if delivery.step_deadline.is_some_and(|deadline| deadline <= delivery.claimed_at) {
+            let check = self.clone().launch_if_exempt(delivery, token, permits);
             self.worker.tracker.spawn(in_process(boxed(check)));
         } else {
             self.launch(def, delivery, token, permits);
@@ -103,20 +102,14 @@ impl Executor {
     }
 
     /// Starts a step that was claimed after its deadline, unless that deadline applies to it.
-    async fn launch_if_exempt(
-        self,
-        deadline: Timestamp,
-        mut delivery: Delivery,
-        token: CancellationToken,
-        permits: Permits,
-    ) {
+    async fn launch_if_exempt(self, mut delivery: Delivery, token: CancellationToken, permits: Permits) {
         let worker = &*self.worker;
         let def = worker.registry.get(&delivery.task).map(|task| &task.def);
         let id = &delivery.lease.task_id;
         let dropped = |reason: &str| Transition::Dropped { reason: reason.to_owned() };
-        match worker.stopping.run_until_cancelled(deadline::check(worker.store(), id, deadline)).await {
+        match worker.stopping.run_until_cancelled(self.deadlines.check(worker.store(), &delivery)).await {
             None => return self.release(delivery),
-            Some(Ok(Decision::Exempt)) => delivery.step_deadline = None,
+            Some(Ok(Decision::Exempt { later })) => delivery.step_deadline = later,
             Some(Ok(Decision::TooLate { is_first_claim: true })) => {
                 return self.finish(delivery, dropped(deadline::REASON_IF_NEVER_STARTED), None);
             }
@@ -448,7 +441,11 @@ impl Executor {
         let can_complete = task.def.batch.is_none() && !task.def.workflow;
         let result_type = if can_complete { Some((task.result_type)()) } else { None };
         let completion = Completion::new(result_type, config.max_result, client.key_ring().clone());
-        let store = OnceStore { store: client.store().clone(), key_waiters: key_waiters.clone() };
+        let worker = self.worker.clone();
+        let gives_way: GivesWay = Arc::new(move |queue, since, error| {
+            worker.giving_way.record_failure("use `ctx.once`", queue, since, error)
+        });
+        let store = OnceStore { store: client.store().clone(), key_waiters: key_waiters.clone(), gives_way };
         Context::of(task.def.name, delivery, token, states.clone(), store, reporting, completion)
     }
 
@@ -586,9 +583,8 @@ impl Executor {
     /// the saved state.
     async fn read_checkpoint(&self, delivery: &Delivery, token: &CancellationToken) -> CheckpointRead {
         let id = &delivery.lease.task_id;
-        let read = self.worker.read_or_give_way("read a checkpoint", id.queue(), || self.worker.store().get(id));
-        let Some(Some(Some(read))) = self.worker.abort.run_until_cancelled(token.run_until_cancelled(read)).await
-        else {
+        let read = self.worker.call_or_give_way("read a checkpoint", id.queue(), || self.worker.store().get(id));
+        let Some(Some(read)) = self.worker.abort.run_until_cancelled(token.run_until_cancelled(read)).await else {
             return CheckpointRead::MustNotStart;
         };
         // The read may have waited through an outage, during which the task may have expired or lost its lease.
@@ -598,6 +594,8 @@ impl Executor {
         match read {
             Ok(Some(record)) => CheckpointRead::Done(record.checkpoint),
             Ok(None) => CheckpointRead::MustNotStart,
+            // The worker gives way.
+            Err(error) if !error.is_call_specific() => CheckpointRead::MustNotStart,
             Err(error) => {
                 let message = format!("the last checkpoint cannot be read: {error}");
                 CheckpointRead::Failed(Failure::new(ErrorKind::Error, message))

@@ -2,7 +2,7 @@
 //! so no timer is needed. These batches are unrelated to the `batch` option of a task.
 
 use std::sync::OnceLock;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dtq_core::internal::failpoint;
@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::worker::by_queue::by_queue;
+use crate::worker::health::giving_way::SETTLE;
 use crate::worker::health::outage::Outage;
 use crate::worker::health::supervise::catch_panic;
 use crate::worker::state::WorkerState;
@@ -32,9 +33,6 @@ const MAX_CALLS: usize = 4;
 /// On a store where one queue can stall alone, its finished attempts free their capacity after this time without
 /// progress. Otherwise they could stop the claims from all other queues.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The operation that a worker reports if its settlements keep failing.
-const SETTLE: &str = "settle tasks";
 
 /// Settles finished attempts until all senders are dropped.
 pub(crate) async fn run(worker: &WorkerState, finished: &mut mpsc::UnboundedReceiver<Finished>) {
@@ -177,14 +175,20 @@ async fn try_send(worker: &WorkerState, settlements: &[Settlement], outage: &mut
 async fn send(worker: &WorkerState, settlements: &[Settlement], outage: &mut Outage) -> Result<()> {
     failpoint::reach("settle", "before");
     let failing_since = OnceLock::new();
+    let has_given_way = AtomicBool::new(false);
     let record_failure = |error: &StoreError| {
         let since = *failing_since.get_or_init(Instant::now);
         let queue = settlements.first().map(|first| first.delivery.lease.task_id.queue());
         if queue.is_some_and(|queue| worker.giving_way.record_failure(SETTLE, queue, since, error)) {
             stop_renewing(worker, settlements);
+            has_given_way.store(true, Ordering::Relaxed);
         }
     };
     let call = || async {
+        if has_given_way.load(Ordering::Relaxed) {
+            // Each try can block the connection on which the heartbeats report the fault.
+            worker.stopping.run_until_cancelled(tokio::time::sleep(4 * worker.config.heartbeat_interval())).await;
+        }
         let _pending = worker.liveness.call(SETTLE);
         let call_store = |current| worker.store().settle(current);
         // If a failover has delivered the task again, the store cannot tell the two leases apart. So the older one is
@@ -195,13 +199,14 @@ async fn send(worker: &WorkerState, settlements: &[Settlement], outage: &mut Out
             .await
             .inspect_err(record_failure)
     };
-    let replies = outage.until_answered(call).await.inspect_err(|error| {
+    let replies = outage.until_answered(call).await;
+    worker.giving_way.record_success(SETTLE);
+    let replies = replies.inspect_err(|error| {
         let tasks: Vec<_> = settlements.iter().map(|settlement| &settlement.delivery.lease.task_id).collect();
         tracing::error!(%error, ?tasks, "attempts could not be settled together; any that cannot be settled \
              individually will run again when their leases expire");
     })?;
 
-    worker.giving_way.record_success(SETTLE);
     worker.pruner.note(settlements);
     // The settlements are applied, even if the program's log subscriber panics.
     catch_panic("settle", async {

@@ -138,7 +138,8 @@ impl ClaimLoop {
             // The tasks of a pending claim would look lost, so the pause begins after the last round.
             let is_pausing = self.worker().giving_way.is_pausing();
             if is_pausing && rounds.is_empty() && !stopping.is_cancelled() {
-                boxed(self.give_way()).await;
+                boxed(self.release_lost_deliveries(Instant::now())).await;
+                stopping.run_until_cancelled(tokio::time::sleep(REDELIVERY_INTERVAL)).await;
                 state.activity.look_up_all();
                 continue;
             }
@@ -172,15 +173,18 @@ impl ClaimLoop {
         while let Some(round) = rounds.next().await {
             state.record(&round);
         }
-        let _ = tokio::time::timeout(NOTIFY_TIMEOUT, self.hand_over(&mut state)).await;
+        let last_calls = async {
+            self.release_lost_deliveries(Instant::now() + REDELIVERY_INTERVAL).await;
+            self.hand_over(&mut state).await;
+        };
+        let _ = tokio::time::timeout(NOTIFY_TIMEOUT, boxed(last_calls)).await;
     }
 
-    /// Releases the tasks whose delivery was lost, and waits a moment. See `health/giving_way.rs`.
-    async fn give_way(&self) {
-        for queue in self.queues.iter().filter(|queue| queue.redelivery_is_due(Instant::now())) {
+    /// Releases the tasks whose delivery was lost, in the queues that would request them again by a time.
+    async fn release_lost_deliveries(&self, by: Instant) {
+        for queue in self.queues.iter().filter(|queue| queue.redelivery_is_due(by)) {
             self.check(queue, ClaimOptions::release_unlisted()).await;
         }
-        self.worker().stopping.run_until_cancelled(tokio::time::sleep(REDELIVERY_INTERVAL)).await;
     }
 
     /// Returns true if the next round must request tasks whose delivery was lost.

@@ -13,6 +13,9 @@ use dtq_core::store::StoreError;
 use dtq_core::types::QueueName;
 use tokio::time::Instant;
 
+/// The operation that a worker reports if its settlements keep failing.
+pub(crate) const SETTLE: &str = "settle tasks";
+
 /// The first pause. It doubles each time that the fault returns, up to [`MAX_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_secs(2);
 const MAX_PAUSE: Duration = Duration::from_secs(60);
@@ -71,16 +74,16 @@ impl GivingWay {
         let earlier = fault.take().filter(|fault| fault.failed_at.elapsed() < MEMORY);
         if earlier.as_ref().is_none_or(|earlier| earlier.operation.is_none()) {
             tracing::error!(operation, %error,
-                "store calls keep failing although heartbeats arrive; giving way to other workers: check this worker's \
-                 credentials, and whether its network drops large packets (MTU)");
+                "store calls keep failing although heartbeats arrive; giving way to other workers: check this \
+                 worker's credentials, and whether its network drops large packets (MTU)");
         }
         let pause = earlier.map_or(FIRST_PAUSE, |earlier| MAX_PAUSE.min(2 * earlier.pause));
         *fault = Some(Fault { operation: Some(operation), failed_at: Instant::now(), pause });
         true
     }
 
-    /// Returns true if the heartbeats for a queue have continued after a time, and still do. A call that began during an
-    /// outage can fail some seconds after its end, so they must also have lasted for longer than that.
+    /// Returns true if the heartbeats for a queue have continued after a time, and still do. A call that began during
+    /// an outage can fail some seconds after its end, so they must also have lasted for longer than that.
     fn has_sent_heartbeats(&self, queue: &QueueName, since: Instant) -> bool {
         let interval = self.heartbeat_interval;
         lock(&self.heartbeats).get(queue).is_some_and(|&(first, latest)| {
@@ -100,10 +103,13 @@ impl GivingWay {
         lock(&self.fault).as_ref().filter(|fault| fault.failed_at.elapsed() < MEMORY)?.operation
     }
 
-    /// Returns true if the worker must not claim tasks now.
+    /// Returns true if the worker must not claim tasks now. Only a claim shows whether most faults have ended, but a
+    /// settlement is retried anyway.
     pub(crate) fn is_pausing(&self) -> bool {
-        let fault = lock(&self.fault);
-        fault.as_ref().is_some_and(|fault| fault.operation.is_some() && fault.failed_at.elapsed() < fault.pause)
+        lock(&self.fault).as_ref().is_some_and(|fault| {
+            let pause = if fault.operation == Some(SETTLE) { MEMORY } else { fault.pause };
+            fault.operation.is_some() && fault.failed_at.elapsed() < pause
+        })
     }
 }
 

@@ -9,10 +9,8 @@ use tokio::sync::mpsc;
 
 use crate::context::progress::{ReportBuffer, SendResult};
 use crate::worker::by_queue::by_queue;
-use crate::worker::health::outage::Outage;
 use crate::worker::health::supervise::catch_panic;
 use crate::worker::state::WorkerState;
-use crate::worker::state::leases::OwnedLeases;
 
 /// The pause between two calls, unless an attempt waits for its report.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -55,46 +53,40 @@ pub(crate) async fn run(worker: &WorkerState, store: &dyn Store) {
 }
 
 async fn run_queue(worker: &WorkerState, store: &dyn Store, mut attempts: mpsc::UnboundedReceiver<Arc<ReportBuffer>>) {
-    let mut outage = worker.outage("send reports");
     let mut batch = Vec::new();
     while attempts.recv_many(&mut batch, BATCH).await > 0 {
-        catch_panic("reports", send_batch(store, &worker.leases, std::mem::take(&mut batch), &mut outage)).await;
+        catch_panic("reports", send_batch(worker, store, std::mem::take(&mut batch))).await;
     }
 }
 
-async fn send_batch(store: &dyn Store, leases: &OwnedLeases, batch: Vec<Arc<ReportBuffer>>, outage: &mut Outage) {
+async fn send_batch(worker: &WorkerState, store: &dyn Store, batch: Vec<Arc<ReportBuffer>>) {
     let taken = batch.into_iter().map(|reports| {
         let (report, revision) = reports.take();
         (report, Sent { reports, revision })
     });
     let (reports, sent): (Vec<Report>, Vec<Sent>) = taken.unzip();
-    if send(store, leases, &reports, &sent, outage).await.is_ok() {
+    if send(worker, store, &reports, &sent).await.is_ok() {
         return;
     }
     // One rejected report must not affect the others.
     for (report, sent) in reports.iter().zip(&sent) {
-        let alone = send(store, leases, std::slice::from_ref(report), std::slice::from_ref(sent), outage).await;
+        let alone = send(worker, store, std::slice::from_ref(report), std::slice::from_ref(sent)).await;
         if let Err(error) = alone {
             tracing::warn!(id = %report.lease.task_id, %error, meta = sent.reports.metadata.log_field(),
-                "report rejected by the store");
+                "report dropped: it could not be stored");
             sent.answer(SendResult::Refused(error.to_string()));
         }
     }
 }
 
-/// Sends reports until the store applies or rejects them. A retry is safe, because the store ignores log lines that it
-/// already has.
-async fn send(
-    store: &dyn Store,
-    leases: &OwnedLeases,
-    reports: &[Report],
-    sent: &[Sent],
-    outage: &mut Outage,
-) -> Result<()> {
-    let not_stored = false;
+/// Sends reports of one queue until the store applies or rejects them, or the worker gives way. A retry is safe,
+/// because the store ignores log lines that it already has.
+async fn send(worker: &WorkerState, store: &dyn Store, reports: &[Report], sent: &[Sent]) -> Result<()> {
+    let Some(queue) = reports.first().map(|first| first.lease.task_id.queue()) else { return Ok(()) };
+    let (leases, not_stored) = (&worker.leases, false);
     let call =
         || leases.unless_superseded(reports, |report| &report.lease, not_stored, |current| store.report(current));
-    let answers = outage.until_answered(call).await?;
+    let answers = worker.call_or_give_way("send reports", queue, call).await?;
     for (sent, is_stored) in sent.iter().zip(answers) {
         sent.answer(if is_stored { SendResult::Stored } else { SendResult::Lost });
     }

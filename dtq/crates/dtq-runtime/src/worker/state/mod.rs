@@ -157,24 +157,25 @@ impl WorkerState {
         Outage::new(operation, &self.shared_outage)
     }
 
-    /// Repeats a read that a claimed task needs, until the store answers it. Returns `None` if the worker must give way
-    /// instead.
-    pub(crate) async fn read_or_give_way<T, F: Future<Output = Result<T, StoreError>>>(
+    /// Repeats a call for claimed tasks until the store answers it. If the worker must give way instead, this returns
+    /// the latest error.
+    pub(crate) async fn call_or_give_way<T, F: Future<Output = Result<T, StoreError>>>(
         &self,
         operation: &'static str,
         queue: &QueueName,
-        read: impl Fn() -> F,
-    ) -> Option<Result<T, StoreError>> {
+        call: impl Fn() -> F,
+    ) -> Result<T, StoreError> {
         let failing_since = OnceLock::new();
-        let call = || async {
-            let reply = read().await;
-            let Err(error) = &reply else {
-                self.giving_way.record_success(operation);
-                return reply.map(Some);
-            };
-            let since = *failing_since.get_or_init(Instant::now);
-            if self.giving_way.record_failure(operation, queue, since, error) { Ok(None) } else { reply.map(Some) }
+        let gives_way = |error: &StoreError| {
+            self.giving_way.record_failure(operation, queue, *failing_since.get_or_init(Instant::now), error)
         };
-        self.outage(operation).until_answered(call).await.transpose()
+        let call = || async {
+            match call().await {
+                Err(error) if !gives_way(&error) => Err(error),
+                reply => Ok(reply),
+            }
+        };
+        let reply = self.outage(operation).until_answered(call).await?;
+        reply.inspect(|_| self.giving_way.record_success(operation))
     }
 }
