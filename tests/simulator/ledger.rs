@@ -46,7 +46,7 @@ pub(crate) struct Ledger {
     pub(crate) is_service_down: bool,
     /// The functions that a service has rate-limited.
     pub(crate) rate_limited: BTreeSet<FunctionId>,
-    /// The functions that have had a call with a timeout of its own.
+    /// The functions that have had a call with a timeout or a time to live of its own.
     pub(crate) with_own_timeout: BTreeSet<FunctionId>,
     pub(crate) violations: Vec<Violation>,
 }

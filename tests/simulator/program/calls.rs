@@ -116,7 +116,7 @@ impl Run {
     /// Prepares a call without recording it. Returns `None` if this version does not have the function.
     pub(crate) fn prepare<'a>(&'a self, version: Version, call: &'a Call, now: Timestamp) -> Option<Prepared<'a>> {
         let definition = self.program(version).task(call.0)?;
-        if call.1.iter().any(|option| matches!(option, CallOption::With(TaskOption::Timeout(_)))) {
+        if call.1.iter().any(|option| matches!(option, CallOption::With(TaskOption::Timeout(_) | TaskOption::Ttl(_)))) {
             self.ledger().with_own_timeout.insert(call.0);
         }
         Some(Prepared { run: self, definition, options: &call.1, now, labels: Vec::new(), metadata: Vec::new() })

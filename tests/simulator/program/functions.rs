@@ -218,11 +218,13 @@ impl Process {
         let Some(task) = function_named(ctx.task()).and_then(|id| self.run.program(self.version).task(id)) else {
             return;
         };
-        let (left, timeout) = (ctx.remaining(), task.def.policy.timeout);
+        let (id, left, timeout) = (task.function.id, ctx.remaining(), task.def.policy.timeout);
+        // A time to live also limits the remaining time.
+        let mut options = self.run.versions_of(id).flat_map(|version| &version.options);
+        let has_ttl = options.any(|option| matches!(option, TaskOption::Ttl(_)));
         let mut ledger = self.run.ledger();
-        if (left.is_some() != timeout.is_some() || left > timeout)
-            && !ledger.with_own_timeout.contains(&task.function.id)
-        {
+        let is_wrong = left.is_some() != timeout.is_some() || left > timeout;
+        if is_wrong && !has_ttl && !ledger.with_own_timeout.contains(&id) {
             let detail =
                 format!("{} has {left:?} left on {:?}, whose timeout is {timeout:?}", ctx.task_id(), self.version);
             ledger.report(Promise::NewTimeoutsReachStoredTasks, detail);

@@ -68,7 +68,7 @@ impl<'a> Member<'a> {
         self.task.events.iter().any(|event| event.kind == kind && !other.precedes(event))
     }
 
-    /// Returns true if a worker has claimed it by a deadline. A claim counts as a start even if its worker stops at once.
+    /// Returns true if a worker has claimed it by a deadline. That is a start, even if the worker stops at once.
     fn may_have_started_by(&self, deadline: Timestamp) -> bool {
         self.first_life().any(|event| event.kind == EventKind::Started && event.at <= deadline)
     }
@@ -160,6 +160,7 @@ impl Saga<'_> {
     /// so only a later task proves that one without a step was stored.
     fn cause_of(&self, label: &Label, role: &Role, end: &Event) -> Option<&Event> {
         let causes = self.members.iter().filter_map(|member| match role {
+            Role::Undoes(..) if self.is_stopped_by_deadline(member.task) => None,
             Role::Undoes(step, kind) => member.first_life().find(|event| member.label == step && event.kind == *kind),
             // A failed cleanup is repeated after the final steps.
             _ if member.call.role.is_cleanup() && self.was_requeued(0..member.enqueued.seen) => None,
@@ -485,7 +486,7 @@ impl<'a> Saga<'a> {
         })
     }
 
-    /// Returns true if a step has never run, and its first claim came after the timeout of this workflow or an ancestor.
+    /// Returns true if a step has never run, and its first claim came after a timeout of its workflows.
     fn is_stopped_by_deadline(&self, step: &TaskEntry) -> bool {
         let Some(start) = step.first(EventKind::Started) else { return false };
         let has_run = step
