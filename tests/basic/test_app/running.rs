@@ -1,5 +1,6 @@
 //! The tasks that a drain runs, and its report.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, mpsc};
 use std::time::Duration;
 
@@ -66,9 +67,12 @@ async fn a_report_holds_every_attempt(t: &TestApp) {
     assert_eq!(drained.next_due(), None);
 }
 
+static HAS_STARTED: AtomicBool = AtomicBool::new(false);
+
 /// Waits until it is cancelled.
 #[dtq::task(name = "testing_stays")]
 async fn stays(ctx: &Context) {
+    HAS_STARTED.store(true, Ordering::Relaxed);
     ctx.cancelled().await;
 }
 
@@ -76,7 +80,8 @@ async fn stays(ctx: &Context) {
 async fn a_task_can_be_cancelled_while_it_runs(t: &TestApp) {
     let handle = stays::enqueue().await.unwrap();
     let cancel = async {
-        while handle.status().await.unwrap() != Some(Status::Running) {
+        // A task that is cancelled between its claim and its start does not run.
+        while !HAS_STARTED.load(Ordering::Relaxed) {
             tokio::task::yield_now().await;
         }
         handle.cancel("enough").await.unwrap();

@@ -18,7 +18,8 @@ struct Refusal<'a> {
 impl Refusal<'_> {
     /// Two tasks end while the server rejects writes, which it continues to do for a while.
     async fn outlive(&self, site: &Site) {
-        let program = site.worker(&[]).await;
+        // The default is a part of `maxmemory`, which would leave no room for the results.
+        let program = site.worker(&["--retention-size", "1MB"]).await;
         let slow = site.fixture.enqueue::<u32>("slow").await;
         let fails = site.fixture.enqueue_with::<u32>("fails_twice", 3).await;
         site.fixture.reported("started 1").await;
