@@ -229,14 +229,12 @@ mod redis_only {
         // A client reads its task once more when the shared reader has found the end of the event log.
         let calls = commands_sent(&w, "fcall");
         assert!(calls <= 2 * MANY + 20, "no client polls: {calls} calls");
-        let clients = eventually("the shared reader waits", || async {
-            Some(w.server().command::<String>(&["INFO", "clients"])).filter(|info| info.contains("blocked_clients:1"))
+        // The server may still count the connection of an earlier question.
+        eventually("one connection is for all calls, one waits, and one asks this question", || async {
+            let info = w.server().command::<String>(&["INFO", "clients"]);
+            ["blocked_clients:1\r", "connected_clients:3\r"].iter().all(|line| info.contains(line)).then_some(())
         })
         .await;
-        assert!(
-            clients.contains("connected_clients:3"),
-            "one for all calls, one that waits, and this question's: {clients}"
-        );
         // The worker has its own client.
         let apart =
             WorkerFixture { client: Client::with_store(w.second_store().await), probe: fixture.probe.clone(), w: &w };
