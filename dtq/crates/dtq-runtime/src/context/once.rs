@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -71,11 +71,15 @@ pub(crate) struct OnceStore {
     pub(crate) store: Arc<dyn Store>,
     /// See `WorkerState::key_waiters`.
     pub(crate) key_waiters: TaskTracker,
-    pub(crate) gives_way: GivesWay,
+    /// Weak, because a context can outlive its worker.
+    pub(crate) worker: Weak<dyn GivesWay>,
 }
 
-/// Records a call that has been failing on a queue since a time, and returns true if the worker must give way.
-pub(crate) type GivesWay = Arc<dyn Fn(&QueueName, Instant, &StoreError) -> bool + Send + Sync>;
+/// A worker that gives way to others if its calls keep failing.
+pub(crate) trait GivesWay: Send + Sync {
+    /// Records a call that has been failing on a queue since a time, and returns true if the worker must give way.
+    fn must_give_way(&self, queue: &QueueName, since: Instant, error: &StoreError) -> bool;
+}
 
 /// The results of `once`, as one attempt sees them.
 pub(crate) struct OnceResults {
@@ -179,7 +183,8 @@ impl OnceStore {
                 Err(error) if !error.is_call_specific() => error,
                 reply => return reply,
             };
-            if (self.gives_way)(lease.task_id.queue(), *failing_since.get_or_insert_with(Instant::now), &error) {
+            let since = *failing_since.get_or_insert_with(Instant::now);
+            if self.worker.upgrade().is_some_and(|worker| worker.must_give_way(lease.task_id.queue(), since, &error)) {
                 return Err(error);
             }
             tracing::debug!(%error, "running task could not reach the store; retrying");

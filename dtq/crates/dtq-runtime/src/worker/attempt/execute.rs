@@ -31,7 +31,7 @@ use super::blocking::Handler;
 use super::settle::Finished;
 use super::{policy, run_handler};
 use crate::context::completion::Completion;
-use crate::context::once::{GivesWay, OnceStore};
+use crate::context::once::OnceStore;
 use crate::context::progress::Reporting;
 #[cfg(feature = "task-log")]
 use crate::context::task_log::AttemptLogs;
@@ -441,11 +441,8 @@ impl Executor {
         let can_complete = task.def.batch.is_none() && !task.def.workflow;
         let result_type = if can_complete { Some((task.result_type)()) } else { None };
         let completion = Completion::new(result_type, config.max_result, client.key_ring().clone());
-        let worker = self.worker.clone();
-        let gives_way: GivesWay = Arc::new(move |queue, since, error| {
-            worker.giving_way.record_failure("use `ctx.once`", queue, since, error)
-        });
-        let store = OnceStore { store: client.store().clone(), key_waiters: key_waiters.clone(), gives_way };
+        let worker = Arc::downgrade(&self.worker);
+        let store = OnceStore { store: client.store().clone(), key_waiters: key_waiters.clone(), worker };
         Context::of(task.def.name, delivery, token, states.clone(), store, reporting, completion)
     }
 

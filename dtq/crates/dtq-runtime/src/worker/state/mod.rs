@@ -34,6 +34,7 @@ use super::health::liveness::Liveness;
 use super::health::outage::{Outage, SharedOutage};
 use super::pruning::Pruner;
 use crate::client::Client;
+use crate::context::once::GivesWay;
 use crate::context::progress::PendingReports;
 use crate::context::shared_state::States;
 use crate::environment::worker_config::WorkerConfig;
@@ -177,5 +178,11 @@ impl WorkerState {
         };
         let reply = self.outage(operation).until_answered(call).await?;
         reply.inspect(|_| self.giving_way.record_success(operation))
+    }
+}
+
+impl GivesWay for WorkerState {
+    fn must_give_way(&self, queue: &QueueName, since: Instant, error: &StoreError) -> bool {
+        self.giving_way.record_failure("use `ctx.once`", queue, since, error)
     }
 }
