@@ -351,8 +351,7 @@ impl Options {
 
     /// Returns when the time to live ends. A requeue or a merged call starts it again.
     pub(crate) fn expires_at(&self, enqueued_at: Timestamp) -> Option<Timestamp> {
-        let requeued_at = self.requeued().map(|requeued| requeued.at);
-        let began = self.ttl_from.map(Timestamp::from_millis).or(requeued_at).unwrap_or(enqueued_at);
+        let began = self.ttl_from.map_or(enqueued_at, Timestamp::from_millis);
         self.ttl.map(|ttl| began.plus(Duration::from_millis(ttl)))
     }
 

@@ -256,8 +256,7 @@ fn expires_at(record: &Record) -> Option<Timestamp> {
     if record.due_at.is_none() && !precedes_attempt(record.status) {
         return None;
     }
-    let start = record.requeued.map_or(record.enqueued_at, |requeue| requeue.at);
-    Some(start.plus(ttl))
+    Some(record.enqueued_at.plus(ttl))
 }
 
 /// Describes an attempt that failed or was cancelled.
