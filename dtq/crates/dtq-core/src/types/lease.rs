@@ -80,3 +80,10 @@ pub struct Delivery {
     /// The metadata.
     pub metadata: Metadata,
 }
+
+impl Delivery {
+    /// Returns the deadline of its step if the task was claimed after that time.
+    pub fn missed_step_deadline(&self) -> Option<Timestamp> {
+        self.step_deadline.filter(|deadline| *deadline <= self.claimed_at)
+    }
+}

@@ -64,7 +64,7 @@ struct Inner {
     lease: Lease,
     protects_steps: bool,
     step_deadline: Option<Timestamp>,
-    claimed_at: Timestamp,
+    missed_step_deadline: Option<Timestamp>,
     metadata: Metadata,
     policy: Policy,
     enqueued_at: Timestamp,
@@ -105,7 +105,7 @@ impl Context {
             lease: delivery.lease.clone(),
             protects_steps: delivery.protects_steps,
             step_deadline: delivery.step_deadline,
-            claimed_at: delivery.claimed_at,
+            missed_step_deadline: delivery.missed_step_deadline(),
             metadata: delivery.metadata.clone(),
             policy: delivery.policy,
             enqueued_at: delivery.enqueued_at,
@@ -133,7 +133,7 @@ impl Context {
             lease: Lease { task_id, attempt: 1, token: String::new(), grant: 0 },
             protects_steps: false,
             step_deadline: None,
-            claimed_at: Timestamp::default(),
+            missed_step_deadline: None,
             metadata: Metadata::new(),
             policy: dtq_core::build!(Policy { max_attempts: Some(1), ..Policy::DEFAULT }),
             enqueued_at: Timestamp::default(),
@@ -405,9 +405,9 @@ impl Context {
         self.inner.step_deadline
     }
 
-    /// Returns the step's deadline if the task was claimed after it.
+    /// See [`Delivery::missed_step_deadline`].
     pub(crate) fn missed_step_deadline(&self) -> Option<Timestamp> {
-        self.inner.step_deadline.filter(|deadline| *deadline <= self.inner.claimed_at)
+        self.inner.missed_step_deadline
     }
 
     /// See [`Delivery::protects_steps`].

@@ -41,10 +41,9 @@ pub(crate) struct DeadlineChecker {
 
 impl DeadlineChecker {
     pub(crate) async fn check(&self, store: &dyn Store, delivery: &Delivery) -> Result<Decision, StoreError> {
-        let task = store.get(&delivery.lease.task_id).await?;
-        let Some((task, (workflow, step))) = task.as_ref().zip(task.as_ref().and_then(own_step)) else {
-            return Ok(Decision::Exempt { later: None });
-        };
+        let exempt = Decision::Exempt { later: None };
+        let Some(task) = &store.get(&delivery.lease.task_id).await? else { return Ok(exempt) };
+        let Some((workflow, step)) = own_step(task) else { return Ok(exempt) };
         let entry = self.entry(workflow);
         let mut parent = entry.lock().await;
         if !parent.is_current(delivery.claimed_at) {
@@ -58,7 +57,7 @@ impl DeadlineChecker {
             Some(at) if at <= parent.read_at && !needs_result(at) => {
                 Decision::TooLate { is_first_claim: step.first_claimed_at.is_none() }
             }
-            _ => Decision::Exempt { later: None },
+            _ => exempt,
         })
     }
 

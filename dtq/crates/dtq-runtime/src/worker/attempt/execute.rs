@@ -93,7 +93,7 @@ impl Executor {
         delivery.policy.timeout = delivery.policy.timeout_or(def.and_then(|def| def.policy.timeout));
         let started = def.map(|def| (def.name, delivery.claimed_at));
         let token = self.worker.leases.add(delivery.lease.clone(), started, isolation);
-        if delivery.step_deadline.is_some_and(|deadline| deadline <= delivery.claimed_at) {
+        if delivery.missed_step_deadline().is_some() {
             let check = self.clone().launch_if_exempt(delivery, token, permits);
             self.worker.tracker.spawn(in_process(boxed(check)));
         } else {
