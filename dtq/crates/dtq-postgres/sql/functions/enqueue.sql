@@ -110,8 +110,8 @@ END $$;
 
 -- Returns the outcome of a call if another task has one of its keys, and otherwise NULL.
 --
--- A workflow that is closed or being cancelled does not read any more signals. A transaction cannot be told so after
--- its commit, so its call takes the unique key over, and the new task waits for the end of that workflow.
+-- A workflow that is closed or being cancelled no longer receives signals, and it is too late to refuse a call whose
+-- transaction has committed. So that call takes over the unique key, and its task waits until the workflow has ended.
 CREATE FUNCTION task_of_key(_queue queues, _call call, _payload bytea) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     _at timestamptz := time_of(_call.committed_at);

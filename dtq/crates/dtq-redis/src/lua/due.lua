@@ -216,6 +216,7 @@ local function read_urgent(q)
     local first = priority * PRIORITY_SPAN
     ids = queue.extend(ids, redis.call('ZRANGEBYSCORE', q.root .. URGENT, queue.digits(first),
       queue.digits(first + q.now), 'LIMIT', '0', queue.integer(queue.BATCH - #ids)))
+    if #ids == queue.BATCH then break end
   end
   return ids
 end
