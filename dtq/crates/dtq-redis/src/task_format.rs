@@ -349,7 +349,7 @@ impl Options {
         })
     }
 
-    /// Returns when the time to live ends. A requeue or a merged call starts it again.
+    /// Returns when the time to live ends. A merged call starts it again.
     pub(crate) fn expires_at(&self, enqueued_at: Timestamp) -> Option<Timestamp> {
         let began = self.ttl_from.map_or(enqueued_at, Timestamp::from_millis);
         self.ttl.map(|ttl| began.plus(Duration::from_millis(ttl)))

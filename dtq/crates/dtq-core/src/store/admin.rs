@@ -14,9 +14,6 @@ use crate::types::{Actor, GroupOverride, LimitChanges, QueueLimits, QueueName, T
 /// The default size of the records of finished tasks in one queue, in bytes.
 pub const DEFAULT_RETENTION_SIZE: u64 = 512 << 20;
 
-/// The approximate size of a record without its payload and its result, in bytes. Postgres needs more.
-pub const RECORD_OVERHEAD: u64 = 150;
-
 /// The size in bytes up to which a task with a key keeps its data when it is pruned, see [`AdminStore::prune`].
 pub const SMALL_PAYLOAD: u32 = 256;
 

@@ -56,7 +56,7 @@ use std::sync::Arc;
 pub use actions::{ActionOutcome, ActionRequest, OutcomeName, RequeueFrom, RequeueMode, Target, TaskAction};
 pub use admin::{
     AdminStore, DEFAULT_RETENTION_SIZE, KeyMatches, OverrideQuery, PRUNED_RESULT, PruneReply, PruneReport,
-    PruneRequest, QueueChange, QueueRequest, RECORD_OVERHEAD, SMALL_PAYLOAD,
+    PruneRequest, QueueChange, QueueRequest, SMALL_PAYLOAD,
 };
 use async_trait::async_trait;
 pub use attempts::{AttemptStore, BeginOnceRequest, EndOnceRequest, ONCE_IN_PROGRESS_TTL, OncePage, OnceState};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dtq_core::build;
 use dtq_core::internal::canonical::payload_hash;
-use dtq_core::store::{PRUNED_RESULT, PruneReport, PruneRequest, RECORD_OVERHEAD, SMALL_PAYLOAD};
+use dtq_core::store::{PRUNED_RESULT, PruneReport, PruneRequest, SMALL_PAYLOAD};
 use dtq_core::types::{AuditAction, QueueName, Status};
 use rusqlite::{named_params, params};
 
@@ -34,6 +34,9 @@ const STATUSES: [i64; 4] = [
 
 /// The value of the column `prunable` for a record that may not be pruned. It must match the default in `schema.sql`.
 const NOT_PRUNABLE: i64 = -256;
+
+/// The approximate size of a record without its payload and its result, in bytes.
+const RECORD_OVERHEAD: u64 = 150;
 
 /// Returns the bytes that pruning frees of a task that is ending, or `None` if it may not be pruned.
 fn prunable_size(txn: &QueueTxn<'_>, head: &Head, end: &TaskEnd<'_>) -> JobResult<Option<u64>> {

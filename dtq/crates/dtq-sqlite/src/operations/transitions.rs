@@ -123,6 +123,9 @@ impl QueueTxn<'_> {
         for priority in (1..=9).rev() {
             let params = [self.queue.id, priority, self.now.as_millis(), sql_int(BATCH - tasks.len())];
             tasks.extend(self.conn.query_all(sql, params, Head::read)?);
+            if tasks.len() == BATCH {
+                break;
+            }
         }
         Ok(tasks)
     }
