@@ -55,14 +55,14 @@ pub struct Handle<T> {
     id: TaskId,
     created: bool,
     other_arguments: bool,
-    /// True if its call has shown that the task is no workflow.
-    pub(crate) is_plain_task: bool,
+    /// Whether the task is a workflow, if its call has shown that.
+    pub(crate) is_workflow: Option<bool>,
     result: PhantomData<fn() -> T>,
 }
 
 impl<T> Handle<T> {
     pub(super) fn new(client: Client, id: TaskId) -> Self {
-        Self { client, id, created: false, other_arguments: false, is_plain_task: false, result: PhantomData }
+        Self { client, id, created: false, other_arguments: false, is_workflow: None, result: PhantomData }
     }
 
     /// Returns a handle to the task that a call has created.
@@ -80,12 +80,12 @@ impl<T> Handle<T> {
 
     /// Changes the result type.
     pub(crate) fn of<U>(self) -> Handle<U> {
-        let Self { client, id, created, other_arguments, is_plain_task, .. } = self;
-        Handle { client, id, created, other_arguments, is_plain_task, result: PhantomData }
+        let Self { client, id, created, other_arguments, is_workflow, .. } = self;
+        Handle { client, id, created, other_arguments, is_workflow, result: PhantomData }
     }
 
     pub(crate) fn of_call(self, def: &TaskDef) -> Self {
-        Self { is_plain_task: !def.workflow && !def.is_declaration, ..self }
+        Self { is_workflow: (!def.is_declaration).then_some(def.workflow), ..self }
     }
 
     /// Returns the task's id.
@@ -382,7 +382,7 @@ impl<T> Clone for Handle<T> {
             client: client.clone(),
             id: id.clone(),
             created: *created,
-            is_plain_task: self.is_plain_task,
+            is_workflow: self.is_workflow,
             other_arguments: *other_arguments,
             result: PhantomData,
         }

@@ -22,7 +22,9 @@ impl<T: Task> KeyLookup<T> {
     where
         T: WorkflowTask,
     {
-        SignalCall::new(Recipient::Key(self.query().clone()), signal, value)
+        let mut call = SignalCall::new(Recipient::Key(self.query().clone()), signal, value);
+        call.is_workflow = T::DEF.workflow.then_some(true);
+        call
     }
 
     /// Cancels the task with this key. For a unique key, it cancels both the unstarted and the running task, and

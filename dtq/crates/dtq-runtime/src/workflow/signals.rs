@@ -132,8 +132,8 @@ pub struct SignalCall<T> {
     recipient: Recipient,
     name: String,
     value: T,
-    /// Set if the recipient is known to be no workflow.
-    refusal: Option<SignalError>,
+    /// Whether the recipient is a workflow, if that is known without the store.
+    pub(super) is_workflow: Option<bool>,
     /// The request in flight.
     request: Option<BoxFuture<'static, Result<(), SignalError>>>,
 }
@@ -147,13 +147,13 @@ pub(crate) struct EncodedSignal {
 
 impl<T: Serialize> SignalCall<T> {
     pub(crate) fn new(recipient: Recipient, signal: Signal<T>, value: T) -> Self {
-        Self { recipient, name: signal.name.into_owned(), value, refusal: None, request: None }
+        Self { recipient, name: signal.name.into_owned(), value, is_workflow: None, request: None }
     }
 
     /// Checks and encodes the signal. Opens no store.
     pub(crate) fn encoded(&self) -> Result<EncodedSignal, SignalError> {
-        if let Some(refusal) = &self.refusal {
-            return Err(refusal.clone());
+        if let (Some(false), Recipient::Id(_, id)) = (self.is_workflow, &self.recipient) {
+            return Err(SignalError::NotAWorkflow { id: id.clone() });
         }
         let value = Encoder::of(self.recipient.targets().place.client.as_ref())
             .and_then(|encoder| encoder.with_secrets(|| encode(&self.name, &self.value)));
@@ -171,7 +171,7 @@ impl<T: Serialize> Future for SignalCall<T> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let request = match self.request.take() {
             Some(request) => request,
-            None => Box::pin(self.encoded()?.send()),
+            None => Box::pin(self.encoded()?.send(self.is_workflow == Some(true))),
         };
         poll_or_keep(request, &mut self.request, cx)
     }
@@ -184,28 +184,25 @@ impl<T> fmt::Debug for SignalCall<T> {
 }
 
 impl EncodedSignal {
-    async fn send(self) -> Result<(), SignalError> {
-        match &self.recipient {
-            Recipient::Id(client, id) => self.send_to(client, id).await,
+    async fn send(self, is_known_workflow: bool) -> Result<(), SignalError> {
+        let (client, id) = match &self.recipient {
+            Recipient::Id(client, id) => (client.clone(), id.clone()),
             Recipient::Key(query) => {
                 let found = query.clone().start_for_handle(true).await?;
                 let handle = found.first().ok_or_else(|| self.recipient.not_found())?;
-                self.send_to(handle.client(), handle.id()).await
+                (handle.client().clone(), handle.id().clone())
             }
-        }
-    }
-
-    async fn send_to(&self, client: &Client, id: &TaskId) -> Result<(), SignalError> {
-        if is_plain_task(client, id).await? {
-            return Err(SignalError::NotAWorkflow { id: id.clone() });
+        };
+        if !is_known_workflow && is_plain_task(&client, &id).await? {
+            return Err(SignalError::NotAWorkflow { id });
         }
         let request = SignalRequest {
             workflow: id.clone(),
             id: unique_id().simple().to_string(),
-            name: self.name.clone(),
-            value: self.value.clone(),
+            name: self.name,
+            value: self.value,
         };
-        signal_result(client.store().signal(request).await?, id.clone())
+        signal_result(client.store().signal(request).await?, id)
     }
 }
 
@@ -259,8 +256,7 @@ impl Client {
 impl<R> Handle<R> {
     /// Sends a signal to this workflow. See [`Client::signal`].
     pub fn signal<T: Serialize>(&self, signal: Signal<T>, value: T) -> SignalCall<T> {
-        let refusal = self.is_plain_task.then(|| SignalError::NotAWorkflow { id: self.id().clone() });
-        SignalCall { refusal, ..self.client().signal(self.id(), signal, value) }
+        SignalCall { is_workflow: self.is_workflow, ..self.client().signal(self.id(), signal, value) }
     }
 
     /// Cancels this workflow without compensation. See [`Client::force_cancel`].
