@@ -201,7 +201,8 @@ pub(crate) struct Event {
 pub(crate) enum StepResult {
     /// What the task returned to identify itself: its id, or in a batch its label.
     Value(String),
-    Cancelled(TaskId),
+    /// The task, and whether the reason is the deadline of its workflow.
+    Cancelled(TaskId, bool),
 }
 
 #[derive(Debug)]

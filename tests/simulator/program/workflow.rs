@@ -404,7 +404,9 @@ impl Interpreter<'_> {
         for (label, result) in step.labels.iter().zip(results) {
             let result = match result {
                 Ok(value) => StepResult::Value(first_word(value)),
-                Err(StepError { id: Some(id), status: Status::Cancelled, .. }) => StepResult::Cancelled(id.clone()),
+                Err(StepError { id: Some(id), status: Status::Cancelled, message, .. }) => {
+                    StepResult::Cancelled(id.clone(), message.contains("timeout of its workflow"))
+                }
                 Err(_) => continue,
             };
             self.run.ledger().results.insert((label.clone(), result));

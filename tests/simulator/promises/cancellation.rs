@@ -42,7 +42,7 @@ pub(super) fn check(_: &Run, ledger: &Ledger) -> Vec<Violation> {
     }
 
     for (label, result) in &ledger.results {
-        let StepResult::Cancelled(id) = result else { continue };
+        let StepResult::Cancelled(id, cites_deadline) = result else { continue };
         let call = &ledger.calls[label];
         // After a requeue, a workflow may learn of steps that were cancelled with it.
         if !is_deliberate(id) && !ledger.may_repeat(call) {
@@ -50,6 +50,7 @@ pub(super) fn check(_: &Run, ledger: &Ledger) -> Vec<Violation> {
             // A worker has stopped it after the deadline. `tasks --check` gives its error to the function.
             let cancelled = ledger.tasks.get(id).and_then(|task| task.first(EventKind::Cancelled));
             if is_own
+                && *cites_deadline
                 && call
                     .origin
                     .workflow()
