@@ -121,6 +121,29 @@ async fn a_tenant_that_changes_its_plan_keeps_one_unique_task_and_one_schedule(t
     assert_eq!(t.client().queue(PAID_PLAN.name).stats().await.unwrap().succeeded, 1);
 }
 
+#[dtq::task(idempotency_key = "{tenant}")]
+async fn invoice(tenant: u32) {
+    let _ = tenant;
+}
+
+#[dtq::task(idempotency_key = "{tenant}")]
+async fn summarize_once(flow: &Flow, tenant: u32, plan: String) -> Result<u32, TaskError> {
+    Ok(flow.run(summarize::enqueue(tenant).queue(plan)).await?)
+}
+
+#[dtq::test]
+async fn the_idempotency_key_of_a_task_holds_across_plans(t: &TestApp) {
+    let refused = invoice::enqueue(7).queue(PAID_PLAN).await.unwrap_err().to_string();
+    assert!(refused.contains("move the key to a workflow"), "{refused}");
+
+    for plan in [FREE_PLAN, PAID_PLAN] {
+        summarize_once::enqueue(7, plan.name.into()).await.unwrap();
+        let _ = t.drain().await;
+    }
+    assert_eq!(t.client().queue(FREE_PLAN.name).stats().await.unwrap().succeeded, 1);
+    assert_eq!(t.client().queue(PAID_PLAN.name).stats().await.unwrap().succeeded, 0);
+}
+
 #[dtq::test]
 async fn groups_are_served_round_robin_within_the_concurrency_limit(t: &TestApp) {
     one_at_a_time::enqueue_many([7, 7, 7, 8, 8]).await.unwrap();

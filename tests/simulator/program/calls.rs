@@ -200,7 +200,7 @@ impl Prepared<'_> {
             CallOption::Delay(delay) => is_ordered || ttl.is_some_and(|ttl| delay >= ttl),
             CallOption::At(_) => is_ordered,
             CallOption::With(TaskOption::InQueue(queue)) => {
-                (is_ordered || has_limits || function.unique().is_some()) && queue != function.queue()
+                (is_ordered || has_limits || function.has_key()) && queue != function.queue()
             }
             CallOption::With(TaskOption::Priority(level)) => is_ordered && level != def.priority,
             CallOption::With(TaskOption::NoDeadLetter) => function.ordered() == Some(true),

@@ -55,7 +55,8 @@ async fn the_file_applies_to_workers_and_to_callers_with_or_without_it(w: &World
 async fn a_configured_limit_also_applies_in_the_queue_that_a_call_chooses(w: &World) {
     let fixture = ProgramFixture::new(w);
     let dir = folder(TOML);
-    let mut enqueue = Program::command(&["enqueue", "keyed", r#"{"n": 1}"#, "--queue", "other"]);
+    let call = ["enqueue", "keyed", r#"{"n": 1}"#, "--queue", "other", "--idempotency-key", "own"];
+    let mut enqueue = Program::command(&call);
     let id: TaskId = stdout_of(enqueue.env("DTQ_URL", &fixture.url).current_dir(dir.path())).trim().parse().unwrap();
 
     let _worker = Program::start_in(dir, Program::command(&["--queues", "other"]).env("DTQ_URL", &fixture.url));

@@ -151,8 +151,8 @@ macro_rules! option_methods {
     () => {
         /// Enqueues the task in this queue instead of the task's own.
         ///
-        /// The call is invalid if it has a unique key, or if the task's attribute has `ordered` or a limit. An
-        /// idempotency key belongs to its queue, so a repeated call must choose the same one.
+        /// The call is invalid if it has a unique key, or if the task's attribute has `ordered`, a limit or an
+        /// idempotency key. An idempotency key that the call sets itself belongs to this queue.
         pub fn queue(mut self, name: impl Into<String>) -> Self {
             self.options.overrides.queue = Some(name.into());
             self

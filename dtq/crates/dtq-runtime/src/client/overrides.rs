@@ -57,6 +57,13 @@ impl Overrides {
                  the other queue",
             ));
         }
+        if task.idempotency_keep.is_some() && self.keys.idempotency.is_none() && queue.as_str() != task.queue {
+            return Err(invalid(
+                "queue",
+                "the task's idempotency key exists only in its own queue: leave out this option, or move the key to a \
+                 workflow that runs the task as a step in the other queue",
+            ));
+        }
         if task.ordered.is_some() && priority.level() != task.priority {
             return Err(invalid(
                 "priority",
