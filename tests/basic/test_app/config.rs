@@ -40,12 +40,29 @@ async fn perishes_as_a_step(flow: &Flow) -> Result<(), TaskError> {
     Ok(flow.run(perishable::enqueue().delay(HOUR)).await?)
 }
 
+#[dtq::task]
+async fn perishes_before_its_time(flow: &Flow) -> Result<(), TaskError> {
+    Ok(flow.run(perishable::enqueue().at(flow.now().plus(2 * HOUR)).ttl(HOUR)).await?)
+}
+
+#[dtq::task(max_attempts = 1)]
+async fn hangs() {
+    std::future::pending().await
+}
+
+#[dtq::task]
+async fn sleeps(flow: &Flow) {
+    flow.sleep(2 * HOUR).await;
+}
+
 #[dtq::config]
 fn configure(config: &mut dtq::Config) -> Result<(), String> {
     config.task::<deliver>().max_attempts(3).backoff(r#"linear(step = "10m")"#.parse()?);
     config.task::<report_delivery>().max_attempts(1);
     config.task::<throttled>().concurrency(Some(50));
     config.task::<perishable>().ttl(Some(HOUR / 2));
+    config.task::<hangs>().timeout(Some(Duration::from_millis(1)));
+    config.task::<sleeps>().timeout(Some(HOUR));
     config.queue(PROVIDER).max_depth(Some(2));
     Ok(())
 }
@@ -93,6 +110,28 @@ async fn a_setting_that_refuses_a_call_is_named_and_undoes_no_saga(t: &TestApp) 
     let failure = record.last_failure().unwrap();
     assert_eq!((record.status, failure.kind), (Status::Retrying, ErrorKind::Blocked));
     assert!(names_setting(&failure.message), "{failure:?}");
+}
+
+#[dtq::test]
+async fn a_step_that_would_expire_before_its_time_is_refused(t: &TestApp) {
+    let workflow = perishes_before_its_time::enqueue().await.unwrap();
+    let _ = t.drain().await;
+    let record = workflow.record().await.unwrap().unwrap();
+    assert!(record.last_failure().unwrap().message.contains("would expire before it is due"), "{record:?}");
+}
+
+#[dtq::test]
+async fn a_configured_timeout_is_named_when_it_passes(t: &TestApp) {
+    let calls = [
+        (hangs::enqueue().retention(9 * HOUR).await.unwrap(), true),
+        (sleeps::enqueue().retention(9 * HOUR).await.unwrap(), true),
+        (sleeps::enqueue().retention(9 * HOUR).timeout(HOUR / 2).await.unwrap(), false),
+    ];
+    let _ = t.run_to_end().await;
+    for (handle, is_configured) in calls {
+        let message = handle.record().await.unwrap().unwrap().last_failure().unwrap().message.clone();
+        assert_eq!(message.ends_with("sets its `timeout`"), is_configured, "{message}");
+    }
 }
 
 #[test]

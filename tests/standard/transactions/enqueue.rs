@@ -216,3 +216,16 @@ async fn the_last_committed_time_of_a_unique_task_counts() -> anyhow::Result<()>
     assert_eq!(handles[0].record().await?.unwrap().due_at, Some(now.plus(2 * HOUR)));
     Ok(())
 }
+
+#[tokio::test]
+async fn a_call_that_would_expire_before_its_time_is_refused() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    let at = f.client().store().now().await?.plus(2 * HOUR);
+    let mut tx = f.begin().await;
+    let refused = echo::enqueue(1).at(at).ttl(HOUR).in_transaction(&mut tx).await.unwrap_err();
+    assert_has(&refused, "would expire before it is due");
+    echo::enqueue(2).at(at).ttl(3 * HOUR).in_transaction(&mut tx).await?;
+    tx.commit().await?;
+    assert!(f.enqueued::<echo>().iter().map(|call| call.n).eq([2]));
+    Ok(())
+}

@@ -89,6 +89,8 @@ pub enum TransactionOutcome {
     },
     /// The tasks would exceed the depth limit.
     Full(QueueFull),
+    /// The time to live of a task would end before its due time.
+    ExpiresFirst,
     /// The task with the id or the key cannot get these options.
     Unchangeable(ChangeRefusal),
     /// The workflow with the id or the key cannot receive a signal.

@@ -219,7 +219,10 @@ BEGIN
     END IF;
     _queue := begin_request(_request ->> 'queue', (_request -> 'test_time')::bigint);
 
-    IF _request ? 'calls' THEN
+    IF jsonb_path_exists(_request, '$.calls[*] ? (@.due_at_ms >= $now + @.ttl_ms)',
+                         jsonb_build_object('now', to_millis(clock()))) THEN
+        RETURN '{"expires_first": true}';
+    ELSIF _request ? 'calls' THEN
         RETURN submit_calls(_queue, _request -> 'calls') || jsonb_build_object(
             'differing', CASE WHEN _request @? '$.calls[*].idempotency_key'
                               THEN differing_calls(_queue, _request -> 'calls') ELSE '{}' END);

@@ -13,6 +13,7 @@ use dtq_core::store::{
 };
 use dtq_core::types::{Actor, Lease, NewTask, QueueName, TaskId};
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use super::claim::lease_json;
@@ -29,6 +30,7 @@ enum Reply {
     Accepted,
     Enqueued { enqueued: Vec<TaskId>, differing: Vec<usize> },
     Full { full: Depth },
+    ExpiresFirst { expires_first: IgnoredAny },
     Unchangeable { unchangeable: ChangeRefusal },
     NotSent { signal: SignalOutcome, id: Option<TaskId> },
 }
@@ -107,6 +109,7 @@ impl TransactionStore for PostgresStore {
         Ok(match json::decode(reply).map_err(|error| self.corrupt("submit", error))? {
             Reply::Accepted => TransactionOutcome::Accepted,
             Reply::Enqueued { enqueued, differing } => TransactionOutcome::Enqueued { ids: enqueued, differing },
+            Reply::ExpiresFirst { expires_first: IgnoredAny } => TransactionOutcome::ExpiresFirst,
             Reply::Full { full: Depth { depth, limit } } => {
                 TransactionOutcome::Full(QueueFull { queue: queue.clone(), depth, limit })
             }

@@ -5,11 +5,12 @@
 
 use std::sync::atomic::Ordering;
 
+use dtq_core::internal::clock::Clock;
 use dtq_core::types::{NewTask, UniqueMode};
 use serde_json::{Map, Value};
 
 use super::call::{OneOrMany, Options};
-use super::validation::conflict_with_ttl;
+use super::validation::{conflict_with_ttl, expires_first};
 use super::{Call, CallMany, Encoder, EnqueueError};
 use crate::task::definition::Task;
 use crate::task::keys::{ALL_ARGUMENTS, Keys, names_in};
@@ -61,6 +62,10 @@ pub(crate) fn check(
             "a row that has expired in the outbox would take the place of newer calls with its unique key: leave out \
              this option",
         ));
+    }
+    // Only the store's clock could refuse this call.
+    if task.expires_before_start(Clock::System.now()) {
+        tracing::warn!(task = task.task, error = %expires_first(task, "at"), "outbox call will probably expire");
     }
     Ok(())
 }

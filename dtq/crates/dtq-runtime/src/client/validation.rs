@@ -8,7 +8,7 @@ use dtq_core::store::{BATCH, Store};
 use dtq_core::types::{Delay, MAX_KEY_LEN, NewTask, OnDeadLetter, Policy, Timestamp, UniqueMode, check_task_name};
 
 use super::EnqueueError;
-use crate::task::config::Config;
+use crate::task::config;
 
 /// The start of the keys that identify who has submitted a task over HTTP. A key that is built from untrusted arguments
 /// must not give a submitter access to the task, so no caller may choose such a key.
@@ -140,15 +140,19 @@ impl ClientLimits {
     }
 }
 
-const EXPIRES_FIRST: &str =
-    "the task would expire before it is due: shorten the delay, or raise the `ttl`, which counts from the enqueue";
+/// Returns the error for a call whose `option` makes it wait for longer than its time to live.
+pub(crate) fn expires_first(task: &NewTask, option: &'static str) -> EnqueueError {
+    let rule =
+        "the task would expire before it is due: shorten the delay, or raise the `ttl`, which counts from the enqueue";
+    conflict_with_ttl(task, option, rule)
+}
 
 /// Returns the error for a call that does not fit its time to live. It names the setting, if that is the cause.
 pub(super) fn conflict_with_ttl(task: &NewTask, option: &'static str, rule: &'static str) -> EnqueueError {
     let error = EnqueueError::Invalid { task: task.task.clone(), option, rule };
     let is_inherited = task.own_options.is_some_and(|own| !own.ttl);
-    match Config::get().ok().and_then(|config| config.source(&task.task, "ttl")) {
-        Some(source) if is_inherited => EnqueueError::InvalidConfig(format!("{error}; {source} sets its `ttl`")),
+    match config::cite(&task.task, "ttl") {
+        Some(setting) if is_inherited => EnqueueError::InvalidConfig(format!("{error}{setting}")),
         _ => error,
     }
 }
@@ -161,23 +165,18 @@ pub(super) async fn check_due_times(store: &dyn Store, tasks: &[NewTask]) -> Res
     }
     let now = store.now().await.map_err(|cause| EnqueueError::Store { tasks: tasks.len(), cause })?;
     let Some((index, task)) = first_expiring(now) else { return Ok(()) };
-    Err(conflict_with_ttl(task, "at", EXPIRES_FIRST).of_many(index, tasks.len()))
+    Err(expires_first(task, "at").of_many(index, tasks.len()))
 }
 
-/// Rejects a `delay` or `debounce` that is not shorter than the `ttl`. An `at` beyond the `ttl` only logs a warning
-/// here, because that comparison needs the store: see [`check_due_times`].
+/// Rejects a `delay` or `debounce` that is not shorter than the `ttl`. For an `at`, that comparison needs the store's
+/// clock: see [`check_due_times`].
 pub(crate) fn check_timing(task: &NewTask) -> Result<(), EnqueueError> {
     match (task.effective_delay(), task.policy.ttl) {
         (Delay::After(delay), Some(ttl)) if delay >= ttl => {
-            let option = if task.delay == Delay::None { "debounce" } else { "delay" };
-            return Err(conflict_with_ttl(task, option, EXPIRES_FIRST));
+            Err(expires_first(task, if task.delay == Delay::None { "debounce" } else { "delay" }))
         }
-        (Delay::At(at), Some(ttl)) if task.expires_before_start(Clock::System.now()) => {
-            tracing::warn!(task = task.task, %at, ?ttl, "{EXPIRES_FIRST}");
-        }
-        _ => {}
+        _ => Ok(()),
     }
-    Ok(())
 }
 
 /// Returns an option of an ordered task that contradicts its order, and the rule.

@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::drivers::{BlockingTransaction, Transaction};
 use super::statement::{Connection, Statement, run, run_blocking};
 use crate::client::action_call::{DeferredAction, Targets};
-use crate::client::validation::has_valid_key_length;
+use crate::client::validation::{expires_first, has_valid_key_length};
 use crate::client::{ActionCall, Call, CallMany, Client, EnqueueError, Handle, enqueue_counts};
 use crate::task::definition::Task;
 use crate::workflow::signals::{EncodedSignal, signal_result};
@@ -103,6 +103,7 @@ fn enqueue(
             TransactionOutcome::Full(QueueFull { queue, depth, limit }) => {
                 Err(EnqueueError::QueueFull { queue, depth, limit, enqueued: Arc::default() })
             }
+            TransactionOutcome::ExpiresFirst => Err(expires_first(&first, "at")),
             other => Err(DatabaseError::new(format!("unexpected reply {other:?}").into()).into()),
         },
     )

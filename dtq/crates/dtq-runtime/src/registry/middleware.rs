@@ -121,8 +121,9 @@ impl Next {
         let (Some(limit), Some(time_left)) = (self.call.ctx.timeout(), self.call.ctx.time_until_timeout()) else {
             return (self.handler)(self.call);
         };
+        let task = self.call.ctx.task();
         let limited = tokio::time::timeout(time_left, (self.handler)(self.call));
-        Box::pin(async move { limited.await.unwrap_or_else(|_| AttemptOutcome::timed_out(limit)) })
+        Box::pin(async move { limited.await.unwrap_or_else(|_| AttemptOutcome::timed_out(task, limit)) })
     }
 }
 

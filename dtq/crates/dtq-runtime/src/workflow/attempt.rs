@@ -27,6 +27,7 @@ use super::{deadline, descendants, requeue};
 use crate::client::Client;
 use crate::context::Context;
 use crate::handler::{self, ExecutionCall, HandlerFuture};
+use crate::task::config;
 use crate::task::implementation::Implementation;
 use crate::task::outcome::{AttemptOutcome, Suspended};
 
@@ -187,7 +188,8 @@ impl Attempt<'_> {
         }
         let timeout = journal.timeout(self.ctx.policy().timeout)?;
         let deadline = journal.deadline(Some(timeout)).filter(|deadline| *deadline <= journal.now)?;
-        Some((deadline, format!("its timeout of {} has passed", times::format_duration(timeout))))
+        let setting = config::cite_timeout(self.ctx.task(), timeout);
+        Some((deadline, format!("its timeout of {} has passed{setting}", times::format_duration(timeout))))
     }
 
     /// Returns the deadline of the steps that the workflow enqueues now: its own or that of an ancestor.

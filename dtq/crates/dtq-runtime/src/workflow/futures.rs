@@ -21,7 +21,7 @@ use super::commands::{Command, Matching};
 use super::determinism::Trace;
 use super::errors::{StepError, Stop};
 use super::step::CleanupCalls;
-use crate::client::validation::check_timing;
+use crate::client::validation::{check_timing, expires_first};
 use crate::client::{ClientLimits, EnqueueError};
 use crate::secret::decoding;
 use crate::task::definition::TaskDef;
@@ -55,10 +55,13 @@ impl Issued {
     }
 
     /// Returns why a new command is invalid. A step must not start if its compensation could not.
-    pub(super) fn check(&self) -> Result<(), Stop> {
+    pub(super) fn check(&self, now: Timestamp) -> Result<(), Stop> {
         let cleanup = self.cleanup_tasks();
         cleanup.iter().try_for_each(check_cleanup).map_err(Stop::Failed)?;
         self.tasks.iter().try_for_each(|task| check_task(task, self.command.is_step())).map_err(Stop::Failed)?;
+        let check_timing = |task: &NewTask| {
+            if task.expires_before_start(now) { Err(expires_first(task, "at")) } else { check_timing(task) }
+        };
         self.tasks.iter().chain(cleanup).try_for_each(check_timing).map_err(|error| match error {
             // The workflow continues once the setting is corrected.
             EnqueueError::InvalidConfig(reason) => Stop::Blocked(reason),
@@ -72,8 +75,8 @@ impl Issued {
     }
 
     /// Returns true for a command that is recorded even if its activation has an invalid call.
-    pub(super) fn outlasts_invalid_call(&self) -> bool {
-        let is_valid_cleanup = self.command.is_cleanup() && !self.cleanup_tasks().is_empty() && self.check().is_ok();
+    pub(super) fn outlasts_invalid_call(&self, now: Timestamp) -> bool {
+        let is_valid_cleanup = self.command.is_cleanup() && !self.cleanup_tasks().is_empty() && self.check(now).is_ok();
         is_valid_cleanup || self.command.is_marker()
     }
 

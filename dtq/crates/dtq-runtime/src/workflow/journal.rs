@@ -473,7 +473,7 @@ pub(super) struct Journal {
     /// When its timeout began: at the first activation of its first round, or at the first write after its latest
     /// requeue.
     started_at: Option<Timestamp>,
-    /// The timeout that it had then, or 0 if it had none. A later version of the program does not move its deadline.
+    /// The timeout that it had then, or 0 if it had none. A later version of the program can only extend it.
     timeout_ms: Option<u64>,
     /// True if the function has ended the workflow by returning.
     pub(super) has_concluded: bool,
@@ -855,9 +855,14 @@ impl Journal {
         }
     }
 
-    /// Returns the recorded timeout, or else `current`.
+    /// Returns the recorded timeout or the `current` one, whichever is longer. So a deployment can rescue started
+    /// workflows, but never cancels them.
     pub(super) fn timeout(&self, current: Option<Duration>) -> Option<Duration> {
-        self.timeout_ms.map(Duration::from_millis).or(current).filter(|timeout| !timeout.is_zero())
+        match self.timeout_ms {
+            None => current,
+            Some(0) => None,
+            Some(recorded) => current.map(|current| current.max(Duration::from_millis(recorded))),
+        }
     }
 
     /// Returns when a timeout cancels the workflow, or `None` if a cancellation would change nothing any more.
@@ -865,9 +870,9 @@ impl Journal {
         if self.is_decided() { None } else { Some(self.started_at.unwrap_or(self.now).plus(self.timeout(timeout)?)) }
     }
 
-    /// Returns the end of the recorded timeout, even if the workflow is already ending.
-    pub(super) fn recorded_deadline(&self) -> Option<Timestamp> {
-        Some(self.started_at?.plus(self.timeout(None)?))
+    /// Returns the end of the timeout, even if the workflow is already ending.
+    pub(super) fn end_of_timeout(&self, current: Option<Duration>) -> Option<Timestamp> {
+        Some(self.started_at?.plus(self.timeout(current)?))
     }
 
     /// Returns true if a cancellation would change nothing any more.

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::Location;
 use std::sync::OnceLock;
+use std::time::Duration;
 
 use dtq_core::internal::suggest;
 use dtq_core::types::task_error::BoxError;
@@ -137,11 +138,6 @@ impl Config {
         self.check(&def).map(|()| def.defaults())
     }
 
-    /// Returns the file and the line that set an option of a task.
-    pub(crate) fn source(&self, task: &str, option: &str) -> Option<&str> {
-        Some(&self.tasks.get(task)?.settings.list().find(|set| set.option == option)?.source)
-    }
-
     /// Returns a queue with its configured limits.
     pub(crate) fn apply_to_queue(&self, queue: QueueDef) -> Result<QueueDef, String> {
         let Some(QueueConfig(settings)) = self.queues.get(queue.name) else { return Ok(queue) };
@@ -225,4 +221,19 @@ fn functions() -> impl Iterator<Item = &'static ConfigFunction> {
     return inventory::iter::<ConfigFunction>();
     #[cfg(feature = "linkme")]
     CONFIGS.iter()
+}
+
+/// Returns the end of an error message that says where an option of a task is configured, if it is.
+pub(crate) fn cite(task: &str, option: &str) -> Option<String> {
+    let setting = Config::get().ok()?.tasks.get(task)?.settings.list().find(|set| set.option == option)?;
+    Some(format!("; {} sets its `{option}`", setting.source))
+}
+
+/// Like [`cite`], if a task's configured timeout is the one that has passed. Otherwise the text is empty.
+pub(crate) fn cite_timeout(task: &str, timeout: Duration) -> String {
+    let configured =
+        Config::get().ok().and_then(|config| config.tasks.get(task)).map(|own| own.apply(&TaskDef::new("")));
+    cite(task, "timeout")
+        .filter(|_| configured.is_some_and(|def| def.policy.timeout == Some(timeout)))
+        .unwrap_or_default()
 }

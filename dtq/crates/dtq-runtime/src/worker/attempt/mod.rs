@@ -73,7 +73,7 @@ pub(crate) async fn run_handler<F: Future<Output = AttemptOutcome>>(
         () = timed_out => {
             // A plain function cannot be stopped, but it can check the token.
             token.cancel();
-            Some(AttemptOutcome::timed_out(timeout.unwrap_or_default()))
+            Some(AttemptOutcome::timed_out(identity.function, timeout.unwrap_or_default()))
         }
         () = stopped => None,
         () = worker.abort.cancelled() => {

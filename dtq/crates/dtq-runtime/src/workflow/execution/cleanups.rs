@@ -103,7 +103,7 @@ impl Execution {
         let issued = self.issue(cleanup)?;
         issued.tasks.iter().try_for_each(check_cleanup).map_err(Stop::Failed)?;
         if cleanup.run.is_none() {
-            issued.check()?;
+            issued.check(self.journal.now)?;
             let source = cleanup.declared_by.source.clone();
             let step = Recorded { source, ..Recorded::new(number, &issued, self.journal.now)? };
             self.progress.cleanups.push((cleanup.declared_by.number, step.clone()));

@@ -244,12 +244,14 @@ impl Execution {
     /// Records the commands of a new activation. If one is invalid, none of them starts.
     fn end_activation(&mut self, received: Option<Received>, invalid_call: Option<String>) -> Result<(), Stop> {
         let mut issued = self.function.flow.shared().take_issued();
-        let reason = match invalid_call.map(Stop::Failed).or_else(|| issued.iter().find_map(|own| own.check().err())) {
+        let now = self.journal.now;
+        let reason = match invalid_call.map(Stop::Failed).or_else(|| issued.iter().find_map(|own| own.check(now).err()))
+        {
             None => return self.record(received, issued),
             Some(Stop::Failed(reason)) => reason,
             Some(blocked) => return Err(blocked),
         };
-        issued.retain(Issued::outlasts_invalid_call);
+        issued.retain(|own| own.outlasts_invalid_call(now));
         self.record(received, issued)?;
         self.abort(reason)
     }

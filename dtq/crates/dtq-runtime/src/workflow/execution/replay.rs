@@ -63,7 +63,7 @@ impl Execution {
                 self.observe();
             } else {
                 self.function.flow.shared().trace.difference_accepted();
-                let checked = differences.extra.iter().try_for_each(Issued::check);
+                let checked = differences.extra.iter().try_for_each(|issued| issued.check(self.journal.now));
                 checked.and_then(|()| self.record(None, differences.extra)).map_err(|stop| match stop {
                     Stop::Failed(reason) => Stop::InvalidCallInReplay(reason),
                     other => other,
