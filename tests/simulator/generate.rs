@@ -607,6 +607,7 @@ impl Generator {
             1 => Reprioritize(self.pick(&[0, 5, 9])),
             1 => Postpone(self.pick(&[0, 3, 77])),
             1 => AllowAttempts(self.pick(&[1, 2, 4])),
+            1 => KeepLonger(self.pick(&[30, 7200])),
         )
     }
 

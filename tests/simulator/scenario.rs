@@ -345,7 +345,7 @@ parts! {
 
     /// A change of a stored task.
     #[derive(Copy)]
-    pub(crate) enum Amendment { Reprioritize(u8), Postpone(u64), AllowAttempts(u32) }
+    pub(crate) enum Amendment { Reprioritize(u8), Postpone(u64), AllowAttempts(u32), KeepLonger(u64) }
 
     #[derive(Copy)]
     pub(crate) enum Selection {

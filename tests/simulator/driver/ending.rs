@@ -132,7 +132,7 @@ impl Driver<'_> {
     /// ends.
     fn attempts_left(&self) -> u32 {
         let unfinished = self.listing.iter().filter(|task| !task.status.is_terminal());
-        unfinished.filter_map(|task| Some(task.max_attempts?.saturating_sub(task.attempt))).sum()
+        unfinished.filter_map(|task| Some(task.policy.max_attempts?.saturating_sub(task.attempt))).sum()
     }
 
     fn has_running_tasks(&self) -> bool {

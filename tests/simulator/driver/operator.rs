@@ -50,6 +50,7 @@ impl Verb {
             Self::Amend(Amendment::Reprioritize(level)) => format!("change --priority {level}"),
             Self::Amend(Amendment::Postpone(seconds)) => format!("change --delay {seconds}s"),
             Self::Amend(Amendment::AllowAttempts(limit)) => format!("change --max-attempts {limit}"),
+            Self::Amend(Amendment::KeepLonger(seconds)) => format!("change --ttl {seconds}s --retention 2d"),
             Self::Requeue => "requeue".into(),
             Self::Discard => "dlq discard".into(),
             Self::Purge => "dlq purge".into(),
@@ -70,12 +71,15 @@ impl Verb {
     }
 }
 
+const TWO_DAYS: Duration = Duration::from_secs(2 * 24 * 3600);
+
 impl Amendment {
     pub(super) fn changes(self) -> TaskChanges {
         match self {
             Self::Reprioritize(level) => TaskChanges::new().priority(level),
             Self::Postpone(seconds) => TaskChanges::new().delay(Duration::from_secs(seconds)),
             Self::AllowAttempts(limit) => TaskChanges::new().max_attempts(limit),
+            Self::KeepLonger(seconds) => TaskChanges::new().ttl(Duration::from_secs(seconds)).retention(TWO_DAYS),
         }
     }
 }
@@ -197,7 +201,7 @@ impl Driver<'_> {
                 return Ok(answer);
             }
             Operation::SkipFailed(target) => {
-                let id = self.select(*target, |task| task.is_workflow && task.status == Status::DeadLettered);
+                let id = self.select(*target, |task| task.policy.workflow && task.status == Status::DeadLettered);
                 let now = self.run.ledger().note(String::new());
                 let answer = self.requeue(id.clone(), &["--skip-failed"]).await?;
                 if let Some(id) = id.filter(|_| answer.changed == Some(1)) {

@@ -250,7 +250,7 @@ impl Driver<'_> {
         ledger.task(id).postponed_until = None;
         // A saga protects some of its steps.
         let Some(task) = task.filter(|task| is_certain && !task.status.is_terminal() && !task.is_step) else { return };
-        if task.is_workflow && ledger.task(id).first(EventKind::Started).is_some() {
+        if task.policy.workflow && ledger.task(id).first(EventKind::Started).is_some() {
             ledger.note_cancellation(
                 id,
                 if task.cancel_requested { Cancellation::Accepted } else { Cancellation::TooLate },
@@ -267,7 +267,9 @@ impl Driver<'_> {
         let mut versions = function_named(&task.task).into_iter().flat_map(|id| self.run.versions_of(id));
         let is_allowed = match amendment {
             Amendment::Reprioritize(_) => true,
-            Amendment::AllowAttempts(_) => !task.is_workflow,
+            // It applies only to tasks that may expire before the request is applied.
+            Amendment::KeepLonger(_) => false,
+            Amendment::AllowAttempts(_) => !task.policy.workflow,
             Amendment::Postpone(seconds) => {
                 versions.all(|function| function.ordered().is_none())
                     && (seconds == 0 || now < began.plus(Duration::from_secs(seconds)))

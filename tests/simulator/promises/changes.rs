@@ -15,7 +15,8 @@ pub(crate) fn check_change(run: &Run, amendment: Amendment, task: &TaskSummary, 
     let mut ledger = run.ledger();
     let has_option = match amendment {
         Amendment::Reprioritize(level) => task.priority.level() == level,
-        Amendment::AllowAttempts(limit) => task.max_attempts == Some(limit),
+        Amendment::AllowAttempts(limit) => task.policy.max_attempts == Some(limit),
+        Amendment::KeepLonger(seconds) => task.policy.ttl == Some(Duration::from_secs(seconds)),
         Amendment::Postpone(0) => matches!(task.status, Status::Queued | Status::Waiting),
         Amendment::Postpone(seconds) => {
             // A merged call has a due time of its own.

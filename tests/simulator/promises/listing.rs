@@ -16,7 +16,7 @@ pub(crate) fn check_listing(run: &Run, listing: &[TaskSummary]) {
     let tasks: Vec<_> = unfinished.filter_map(|task| Some((task, ledger.call_of(&task.id)?))).collect();
 
     let mut violations = [keys(run, &ledger, &tasks), steps(&ledger, &tasks)].concat();
-    for task in listing.iter().filter(|task| task.max_attempts.is_some_and(|limit| task.attempt > limit)) {
+    for task in listing.iter().filter(|task| task.policy.max_attempts.is_some_and(|limit| task.attempt > limit)) {
         violations.push(Violation::new(Promise::LimitsHold, format!("{} is in attempt {}", task.id, task.attempt)));
     }
     for task in listing.iter().filter(|task| task.waits_for.is_some() && task.status != Status::Waiting) {

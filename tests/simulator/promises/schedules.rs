@@ -42,7 +42,7 @@ impl ScheduleMonitor {
             let has_skipped = schedule.spec.missed == MissedRunPolicy::Once && schedule.skipped > earlier.skipped;
             let is_retrying_run = |task: &&TaskSummary| {
                 task.status == Status::Retrying
-                    && !task.is_workflow
+                    && !task.policy.workflow
                     && task.requeues == 0
                     && self.runs.get(&task.id) == Some(&version)
             };

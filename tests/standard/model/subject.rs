@@ -197,6 +197,7 @@ impl<'r> Store<'r> {
                         priority: changes.priority.map(|level| dtq::types::Priority::new(level).unwrap()),
                         due: changes.delay.map(time).map_or(Delay::None, Delay::After),
                         max_attempts: changes.max_attempts,
+                        ..Default::default()
                     }),
                     Action::Discard => TaskAction::Discard,
                     Action::Purge => TaskAction::Purge,

@@ -1,4 +1,4 @@
-//! Changing the priority, the due time and the attempts of tasks in the backlog.
+//! Changing the options of tasks in the backlog.
 
 use std::time::Duration;
 
@@ -69,6 +69,66 @@ async fn the_next_attempt_has_the_new_options(w: &World) {
             w.succeed(&delivery).await;
         }
     }
+}
+
+fn stored_by_mistake() -> TaskBuilder {
+    task("a").ttl(3 * HOUR).retention(Duration::ZERO).no_dead_letter()
+}
+
+fn correction() -> TaskChanges {
+    to().ttl(9 * HOUR).retention(2 * HOUR).dead_letter(true).max_crashes(7)
+}
+
+async fn a_corrected_task_outlives_its_old_time_to_live(w: &World) {
+    for status in [Status::Queued, Status::Delayed, Status::Retrying] {
+        let id = w.create_as(status, stored_by_mistake()).await.id;
+        let due_at = w.record(&id).await.due_at;
+        change(w, &id, correction()).await;
+        assert_eq!((w.status(&id).await, w.record(&id).await.due_at), (status, due_at));
+
+        w.advance(8 * HOUR);
+        let delivery = w.claim_one().await;
+        let policy = delivery.policy;
+        assert_eq!((policy.ttl, policy.retention, policy.max_crashes), (Some(9 * HOUR), 2 * HOUR, 7));
+        w.fail(&delivery).await;
+        assert_eq!(w.status(&id).await, Status::DeadLettered);
+    }
+}
+
+async fn a_longer_time_to_live_ends_too_and_keeps_an_order(w: &World) {
+    let ids = w.enqueue_many(3, || stored_by_mistake().ordered("g", OnDeadLetter::Release)).await;
+    let first = w.claim_one().await;
+    for id in &ids[1..] {
+        change(w, id, correction()).await;
+    }
+    w.advance(8 * HOUR);
+    w.store().claim(Claim { reclaim_until: None, ..claim_request(1) }).await.unwrap();
+    assert_eq!(w.status(&ids[1]).await, Status::Waiting);
+    w.succeed(&first).await;
+    assert_eq!(w.status(&ids[1]).await, Status::Queued);
+
+    w.advance(HOUR);
+    assert_eq!(run_all(w).await, []);
+    assert_eq!((w.status(&ids[1]).await, w.status(&ids[2]).await), (Status::Expired, Status::Expired));
+}
+
+async fn a_task_that_was_to_expire_first_needs_a_due_time(w: &World) {
+    let delivery = w.running(stored_by_mistake()).await;
+    w.retry(&delivery, 5 * HOUR).await;
+    let id = delivery.lease.task_id;
+    assert_refused(w, &id, correction(), ActionOutcome::Unchangeable(ChangeRefusal::NeedsDueTime)).await;
+    change(w, &id, correction().delay(6 * HOUR)).await;
+    w.advance(5 * HOUR);
+    assert!(w.claim(1).await.is_empty());
+    w.advance(HOUR);
+    assert_eq!(run_all(w).await, [id]);
+}
+
+async fn a_bulk_correction_skips_the_tasks_that_need_none(w: &World) {
+    w.enqueue_many(3, stored_by_mistake).await;
+    w.enqueue(task("a")).await;
+    let report = w.client().tasks().change(correction(), "").await.unwrap();
+    assert_eq!((report.done, report.skipped, report.refused.len()), (3, 1, 0));
 }
 
 async fn a_task_starts_at_its_new_time(w: &World) {
@@ -148,6 +208,12 @@ async fn a_conflict_changes_no_option(w: &World) {
         (w.create_as(Status::Retrying, task("a")).await.id, to().max_attempts(1), ChangeRefusal::NoAttemptLeft),
         (w.enqueue(task("a").workflow()).await, to().max_attempts(3), ChangeRefusal::WorkflowAttempts),
         (w.enqueue(task("a").ttl(HOUR)).await, to().delay(HOUR), ChangeRefusal::WouldExpire),
+        (w.enqueue(task("a").workflow()).await, to().max_crashes(3), ChangeRefusal::WorkflowAttempts),
+        (w.enqueue(task("a").ttl(HOUR)).await, to().ttl(2 * HOUR).delay(2 * HOUR), ChangeRefusal::WouldExpire),
+        (w.enqueue(task("a").ttl(2 * HOUR)).await, to().ttl(HOUR), ChangeRefusal::WouldKeepLess),
+        (w.enqueue(task("a")).await, to().ttl(HOUR), ChangeRefusal::WouldKeepLess),
+        (w.enqueue(task("a")).await, to().retention(HOUR / 2), ChangeRefusal::WouldKeepLess),
+        (w.enqueue(task("a")).await, to().dead_letter(false), ChangeRefusal::WouldKeepLess),
     ];
     for (id, changes, reason) in cases {
         assert_refused(w, &id, changes, ActionOutcome::Unchangeable(reason)).await;
@@ -156,7 +222,8 @@ async fn a_conflict_changes_no_option(w: &World) {
 
 async fn invalid_changes_are_errors(w: &World) {
     let id = w.enqueue(task("a")).await;
-    for changes in [to(), to().priority(10), to().max_attempts(0), to().delay(9000 * HOUR), to().at(Timestamp::MAX)] {
+    let out_of_range = [to().priority(10), to().max_attempts(0), to().max_crashes(0), to().ttl(Duration::MAX)];
+    for changes in [to(), to().delay(9000 * HOUR), to().at(Timestamp::MAX)].into_iter().chain(out_of_range) {
         assert!(
             matches!(w.client().change(&id, changes, "").await, Err(ChangeError::InvalidChanges(_))),
             "{changes:?}"
@@ -206,6 +273,10 @@ async fn a_reclaimed_task_keeps_its_place(w: &World) {
 on_all_stores! {
     a_queued_task_moves_up_or_down,
     the_next_attempt_has_the_new_options,
+    a_corrected_task_outlives_its_old_time_to_live,
+    a_longer_time_to_live_ends_too_and_keeps_an_order,
+    a_task_that_was_to_expire_first_needs_a_due_time,
+    a_bulk_correction_skips_the_tasks_that_need_none,
     a_task_starts_at_its_new_time,
     only_a_delay_begins_again_after_the_clock_is_set_back,
     an_ordered_task_stays_in_its_order,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use dtq::__private::{Fields, Payload, current_flow};
+use dtq::admin::{ActionOutcome, ChangeRefusal, TaskChanges};
 use dtq::prelude::*;
 use dtq::types::{ErrorKind, Status};
 use dtq::{AttemptOutcome, Call, Implementation, NewSchedule, Recurrence, RunningWorker, TaskDef, Worker};
@@ -170,7 +171,61 @@ async fn a_started_workflow_keeps_its_deadline(w: &World) {
     worker.stop().await;
 }
 
+#[dtq::task(queue = "corrected_steps")]
+async fn late_step() {}
+
+async fn run_late_step() -> Option<u64> {
+    current_flow().run(late_step::enqueue()).await.is_ok().then_some(1)
+}
+
+version!(
+    TooShort,
+    "extended_flow",
+    |def| {
+        def.workflow = true;
+        def.policy.timeout = Some(HOUR);
+    },
+    |_| { run_late_step().await }
+);
+
+version!(
+    Extended,
+    "extended_flow",
+    |def| {
+        def.workflow = true;
+        def.policy.timeout = Some(Duration::from_secs(3 * 3600));
+    },
+    |_| { run_late_step().await }
+);
+
+async fn a_longer_timeout_reaches_a_started_workflow_and_its_steps(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = deploy::<TooShort>(&fixture).await;
+    let workflow = Call::new(TooShort).on(&fixture.client).await.unwrap();
+    fixture.reaches(&workflow, Status::Waiting).await;
+    worker.stop().await;
+    let step = fixture.client.history(workflow.id()).await.unwrap().steps().next().unwrap().task.clone().unwrap();
+    let refusal = fixture.client.change(&step, TaskChanges::new().dead_letter(true), "").await.unwrap();
+    assert_eq!(refusal, ActionOutcome::Unchangeable(ChangeRefusal::StepDeadLetter));
+
+    let worker = deploy::<Extended>(&fixture).await;
+    let is_declared = async || {
+        let definitions = w.store().definitions(Some("extended_flow")).await.unwrap();
+        definitions.into_values().find(|json| json.contains("10800000"))
+    };
+    eventually("the new definition", is_declared).await;
+    w.advance(2 * HOUR);
+    let mut app = fixture.app();
+    app.only_registered().register::<late_step>();
+    let config = WorkerFixture::config().queues([step.queue().clone()]);
+    let step_worker = Worker::new(fixture.client.clone(), app, config).unwrap().start().await.unwrap();
+    assert_eq!(workflow.result(TIMEOUT).await.unwrap(), Some(1));
+    step_worker.stop().await;
+    worker.stop().await;
+}
+
 on_all_stores! {
+    a_longer_timeout_reaches_a_started_workflow_and_its_steps,
     a_timeout_reaches_dead_letters_and_waiting_tasks,
     a_schedule_keeps_only_the_options_of_its_call,
     a_started_workflow_keeps_its_deadline,

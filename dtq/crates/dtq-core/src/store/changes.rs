@@ -1,8 +1,9 @@
 //! New options for a task in the backlog.
 
 use std::fmt;
+use std::time::Duration;
 
-use crate::types::{Delay, Priority, Status, TaskSummary, Timestamp, attempt_limit};
+use crate::types::{Delay, Policy, Priority, Status, TaskSummary, Timestamp, attempt_limit};
 
 /// The valid options of a [`TaskAction::Change`](super::TaskAction::Change).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -13,9 +14,29 @@ pub struct CheckedChanges {
     pub due: Delay,
     /// The new attempt limit, which may be [`UNLIMITED_ATTEMPTS`](crate::types::UNLIMITED_ATTEMPTS).
     pub max_attempts: Option<u32>,
+    /// The new crash limit.
+    pub max_crashes: Option<u32>,
+    /// The new time to live. It counts from the same instant as the old one.
+    pub ttl: Option<Duration>,
+    /// The new retention.
+    pub retention: Option<Duration>,
+    /// Whether the task becomes a dead letter if it fails permanently.
+    pub dead_letter: Option<bool>,
 }
 
 impl CheckedChanges {
+    /// Returns the policy of a task after the change.
+    pub fn apply_to(&self, old: Policy) -> Policy {
+        Policy {
+            max_attempts: self.max_attempts.map_or(old.max_attempts, attempt_limit),
+            max_crashes: self.max_crashes.unwrap_or(old.max_crashes),
+            ttl: self.ttl.or(old.ttl),
+            retention: self.retention.unwrap_or(old.retention),
+            dead_letter: self.dead_letter.unwrap_or(old.dead_letter),
+            ..old
+        }
+    }
+
     /// Returns the new due time of a task that is changed at `now`.
     pub fn due_at(&self, now: Timestamp) -> Option<Timestamp> {
         self.due.instant().or(self.due.duration().map(|delay| now.plus(delay)))
@@ -35,8 +56,7 @@ impl CheckedChanges {
             _ => matches!(task.status, Status::Queued | Status::Waiting),
         };
         let has_priority = self.priority.is_none_or(|priority| priority == task.priority);
-        let has_attempts = self.max_attempts.is_none_or(|attempts| attempt_limit(attempts) == task.max_attempts);
-        has_due_time && has_priority && has_attempts
+        has_due_time && has_priority && self.apply_to(task.policy) == task.policy
     }
 }
 
@@ -51,6 +71,10 @@ impl fmt::Display for CheckedChanges {
                 Some(limit) => format!("max_attempts {limit}"),
                 None => "max_attempts unlimited".to_owned(),
             }),
+            self.max_crashes.map(|crashes| format!("max_crashes {crashes}")),
+            self.ttl.map(|ttl| format!("ttl {}", humantime::format_duration(ttl))),
+            self.retention.map(|retention| format!("retention {}", humantime::format_duration(retention))),
+            self.dead_letter.map(|is_kept| format!("dead_letter {is_kept}")),
         ];
         f.write_str(&Vec::from_iter(options.into_iter().flatten()).join(", "))
     }
@@ -66,12 +90,19 @@ pub enum ChangeRefusal {
     StartedWorkflow,
     /// It has lost its worker, and is about to run again.
     Reclaimed,
-    /// It is a workflow, which has no attempt limit.
+    /// It is a workflow, which has no limit on attempts or crashes.
     WorkflowAttempts,
     /// The new limit would leave it no attempt.
     NoAttemptLeft,
     /// It is in an ordered group, and so cannot get a due time.
     Ordered,
+    /// It would get a shorter time to live or retention, or no longer become a dead letter. Its keys, its ordered group
+    /// or its workflow may depend on these options.
+    WouldKeepLess,
+    /// It is a step, so its error goes to its workflow instead of making it a dead letter.
+    StepDeadLetter,
+    /// It was to expire before it is due, so a new time to live needs a new due time.
+    NeedsDueTime,
     /// Its time to live would end before the new due time.
     WouldExpire,
 }
@@ -81,15 +112,18 @@ impl fmt::Display for ChangeRefusal {
         f.write_str(match self {
             Self::StartedWorkflow => "it is a workflow that has started; change its steps instead",
             Self::Reclaimed => "it has lost its worker, and runs again before other tasks; to stop it, cancel it",
-            Self::WorkflowAttempts => "a workflow has no attempt limit; set one on its steps instead",
+            Self::WorkflowAttempts => "a workflow has no limit on attempts or crashes; set one on its steps instead",
             Self::NoAttemptLeft => "it has already used that many attempts; allow more, or cancel it",
             Self::Ordered => {
                 "its due time would hold up its whole ordered group; pause the group instead, or use run-now to skip a \
                  backoff"
             }
-            Self::WouldExpire => {
-                "its time to live would end first; choose an earlier time, or cancel it and enqueue a new task"
+            Self::WouldKeepLess => {
+                "a change cannot shorten its ttl or retention, or turn off dead_letter; cancel or purge it instead"
             }
+            Self::StepDeadLetter => "it is a step, whose workflow receives its error; leave out dead_letter",
+            Self::NeedsDueTime => "it was to expire before it is due; give it a new delay or time as well",
+            Self::WouldExpire => "its time to live would end first; choose an earlier time, or a longer ttl",
         })
     }
 }

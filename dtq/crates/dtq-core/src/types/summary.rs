@@ -3,6 +3,7 @@
 use super::id::TaskId;
 use super::metadata::Metadata;
 use super::name::Priority;
+use super::policy::Policy;
 use super::record::{Failure, Record};
 use super::status::Status;
 use super::timestamp::Timestamp;
@@ -21,10 +22,8 @@ buildable!(
         pub status: Status,
         /// The current or last attempt. It is 1 before the task starts.
         pub attempt: u32,
-        /// The maximum number of attempts, if there is a limit.
-        pub max_attempts: Option<u32>,
-        /// See [`Policy::workflow`](super::Policy::workflow).
-        pub is_workflow: bool,
+        /// The options that are stored with it.
+        pub policy: Policy,
         /// The priority.
         pub priority: Priority,
         /// When it was enqueued.
@@ -86,8 +85,7 @@ impl From<&Record> for TaskSummary {
             task: record.task.clone(),
             status: record.status,
             attempt: record.attempt,
-            max_attempts: record.policy.max_attempts,
-            is_workflow: record.policy.workflow,
+            policy: record.policy,
             priority: record.priority,
             enqueued_at: record.enqueued_at,
             status_since: None,

@@ -120,7 +120,7 @@ impl Checker<'_> {
             let issues = stream::iter(&page.tasks).map(|task| self.check_task(&task.id));
             let issues: Vec<_> = issues.buffered(CONCURRENT_READS).try_collect().await?;
             for (task, issues) in page.tasks.iter().zip(issues) {
-                let is_workflow = self.is_workflow(&task.task, task.is_workflow);
+                let is_workflow = self.is_workflow(&task.task, task.policy.workflow);
                 for issue in issues {
                     match issue {
                         Issue::Problem(reason) => report.problems.add_task(task, is_workflow, reason),

@@ -47,7 +47,7 @@ impl TaskView {
             queue: task.id.queue().clone(),
             status: task.status,
             attempt: task.attempt,
-            max_attempts: task.max_attempts,
+            max_attempts: task.policy.max_attempts,
             priority: task.priority,
             meta: task.metadata.clone(),
             idempotency_key: task.idempotency_key.clone(),

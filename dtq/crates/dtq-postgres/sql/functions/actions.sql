@@ -8,7 +8,8 @@
 CREATE TYPE action AS (
     name text, statuses status[], includes_discarded boolean, mode text, reason text,
     payload_hash bigint, has_secrets boolean,
-    force boolean, dry_run boolean, priority int, delay_ms bigint, due_at_ms bigint, max_attempts bigint
+    force boolean, dry_run boolean, priority int, delay_ms bigint, due_at_ms bigint, max_attempts bigint,
+    max_crashes bigint, ttl_ms bigint, retention_ms bigint, dead_letter boolean
 );
 
 CREATE FUNCTION outcome(_name text, _other text DEFAULT NULL) RETURNS jsonb STABLE
@@ -39,17 +40,26 @@ END $$;
 CREATE FUNCTION new_due_time(_change action, _now timestamptz) RETURNS timestamptz STABLE
 RETURN coalesce(from_millis(_change.due_at_ms), _now + millis(_change.delay_ms));
 
--- Returns why a task cannot be changed, as a `ChangeRefusal`, or NULL if it can.
+-- Returns why a task cannot be changed, as a `ChangeRefusal`, or NULL if it can. An option that the change leaves out
+-- is NULL, so no condition on it applies.
 CREATE FUNCTION refusal_of_change(_task tasks, _change action) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
     _due_at pg_catalog.timestamptz := new_due_time(_change, clock());
+    _keeps_less boolean := _change.ttl_ms IS NOT NULL AND (_task.ttl_ms IS NULL OR _change.ttl_ms < _task.ttl_ms)
+        OR _change.retention_ms < _task.retention_ms
+        OR _task.dead_letter AND NOT _change.dead_letter;
+    _added_ttl_ms bigint := coalesce(_change.ttl_ms - _task.ttl_ms, 0);
+    _expires_first boolean := _task.status IN ('delayed', 'retrying') AND _task.due_at >= _task.expires_at;
     _reason pg_catalog.text := CASE
         WHEN _task.workflow_started THEN 'started_workflow'
         WHEN _task.is_reclaimed THEN 'reclaimed'
-        WHEN _change.max_attempts IS NOT NULL AND _task.workflow THEN 'workflow_attempts'
+        WHEN coalesce(_change.max_attempts, _change.max_crashes) IS NOT NULL AND _task.workflow THEN 'workflow_attempts'
         WHEN _change.max_attempts <= used_attempts(_task) THEN 'no_attempt_left'
         WHEN _due_at IS NOT NULL AND _task.ordering <> 'merge' THEN 'ordered'
-        WHEN _due_at >= _task.expires_at THEN 'would_expire' END;
+        WHEN _keeps_less THEN 'would_keep_less'
+        WHEN _change.dead_letter <> _task.dead_letter AND _task.is_step THEN 'step_dead_letter'
+        WHEN _added_ttl_ms > 0 AND _expires_first AND _due_at IS NULL THEN 'needs_due_time'
+        WHEN _due_at >= _task.expires_at + millis(_added_ttl_ms) THEN 'would_expire' END;
 BEGIN
     RETURN CASE WHEN _reason IS NOT NULL THEN outcome('unchangeable', _reason) END;
 END $$;
@@ -157,6 +167,11 @@ BEGIN
     _task.priority := coalesce(_change.priority, _old.priority);
     -- A change writes "unlimited" as `max_counter()`, and the table as NULL.
     _task.max_attempts := nullif(coalesce(_change.max_attempts, _old.max_attempts), max_counter());
+    _task.max_crashes := coalesce(_change.max_crashes, _old.max_crashes);
+    _task.ttl_ms := coalesce(_change.ttl_ms, _old.ttl_ms);
+    _task.expires_at := _old.expires_at + millis(_task.ttl_ms - _old.ttl_ms);
+    _task.retention_ms := coalesce(_change.retention_ms, _old.retention_ms);
+    _task.dead_letter := coalesce(_change.dead_letter, _old.dead_letter);
     IF _due_at > _now THEN
         _task.due_is_absolute := _change.due_at_ms IS NOT NULL;
     END IF;
@@ -172,7 +187,7 @@ BEGIN
         PERFORM promote(_task);
     ELSIF _task.status <> 'queued' THEN
         PERFORM save(_task);
-    ELSIF (_task.priority, _task.max_attempts) IS DISTINCT FROM (_old.priority, _old.max_attempts) THEN
+    ELSIF _task IS DISTINCT FROM _old THEN
         PERFORM set_status(_task, 'queued', _event => NULL);
     END IF;
 END $$;

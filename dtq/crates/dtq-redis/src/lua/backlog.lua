@@ -72,6 +72,16 @@ function backlog.delay(q, task, status, time, delay)
   if tasks.is_started_workflow(task) then due.set_timer(q, task, time) end
 end
 
+-- Stores the changes of a task with a due time that keeps its status.
+function backlog.rewrite(q, task)
+  local record = task.record
+  local time = task.status == 'waiting' and due.NEVER or record.due
+  record.due = math.min(time, tasks.deadline(task) or math.huge)
+  tasks.write(q, task.id, record, task.payload)
+  due.move_task(q, task.id, record)
+  due.update_urgent(q, task, task.status ~= 'waiting' and record.due)
+end
+
 -- Takes a task that is not running out of the backlog.
 function backlog.withdraw(q, task)
   if task.status ~= 'queued' then return due.remove_task(q, task) end

@@ -77,16 +77,6 @@ local function own_due_time(q, task)
   return math.max(q.now, task.record.due)
 end
 
--- Stores the changes of a task with a due time that keeps its status.
-local function rewrite(q, task)
-  local record = task.record
-  local time = task.status == 'waiting' and due.NEVER or record.due
-  record.due = math.min(time, tasks.deadline(task) or math.huge)
-  tasks.write(q, task.id, record, task.payload)
-  due.move_task(q, task.id, record)
-  due.update_urgent(q, task, task.status ~= 'waiting' and record.due)
-end
-
 -- Gives a task the arguments and options of a call.
 local function adopt(q, task, call)
   local own = task.options
@@ -97,8 +87,7 @@ local function adopt(q, task, call)
   own.group = new.group
   for _, name in ipairs(tasks.REPLACED) do own[name] = new[name] end
   extend_ttl(task, new.ttl, new.ttl and new.ttl + (new.ttl_from or q.now))
-  local retention = math.max(own.retention or tasks.RETENTION, new.retention or tasks.RETENTION)
-  own.retention = retention ~= tasks.RETENTION and retention or nil
+  tasks.raise_retention(task, new.retention or tasks.RETENTION)
   raise_priority(task, call.priority)
   tasks.allow_attempts(task, tasks.used_attempts(task), tasks.max_attempts(new))
 end
@@ -161,7 +150,7 @@ local function merge_into(q, task, call)
     tasks.update_merged(q, task)
     if has_expiry then due.set_expiry(q, task.id, tasks.deadline(task)) end
   else
-    rewrite(q, task)
+    backlog.rewrite(q, task)
     -- If the task's time to live had ended when its predecessor finished, it was not started then.
     if task.status == 'waiting' then order.continue(q, task.name, task.options) end
   end
@@ -190,7 +179,7 @@ function merging.take_over(q, task, successor, outcome, delay, has_failed)
   successor.options.crashes = task.options.crashes
   if has_failed then successor.record.failures = { task.record.failures[#task.record.failures] } end
   local keeps_time = own_due > q.now and not successor.record.delay
-  if keeps_time then return rewrite(q, successor) end
+  if keeps_time then return backlog.rewrite(q, successor) end
 
   extend_ttl(successor, task.options.ttl, tasks.deadline(task))
   if has_failed or outcome == 'release' then failing.pass_on(q, task, successor, has_failed) end
@@ -211,7 +200,7 @@ function merging.take_over(q, task, successor, outcome, delay, has_failed)
     backlog.withdraw(q, successor)
     backlog.reschedule(q, successor, 'delayed', q.now + delay, delay)
   else
-    rewrite(q, successor)
+    backlog.rewrite(q, successor)
   end
 end
 

@@ -129,6 +129,11 @@ function tasks.set_max_attempts(task, limit)
   end
 end
 
+function tasks.raise_retention(task, retention)
+  retention = math.max(retention, task.options.retention or tasks.RETENTION)
+  task.options.retention = retention ~= tasks.RETENTION and retention or nil
+end
+
 -- Raises the limit of attempts, so that `count` are left.
 function tasks.allow_attempts(task, used, count)
   tasks.set_max_attempts(task, math.max(tasks.max_attempts(task.options), used + count))

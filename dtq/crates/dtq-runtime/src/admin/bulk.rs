@@ -215,6 +215,10 @@ impl BulkReport {
             }
             ActionOutcome::KeyConflict(owner) => self.key_conflicts.push(KeyConflict { id, owner }),
             ActionOutcome::Unchangeable(ChangeRefusal::StartedWorkflow) => self.skip("workflow has started"),
+            // After a correction, these are the tasks that were stored under the right setting.
+            ActionOutcome::Unchangeable(ChangeRefusal::WouldKeepLess) => {
+                self.skip("a change cannot shorten ttl or retention, or turn off dead_letter");
+            }
             ActionOutcome::NeedsForce(_) | ActionOutcome::CannotContinue(_) | ActionOutcome::Unchangeable(_) => {
                 self.refused.push(RefusedTask { id, outcome });
             }
@@ -579,7 +583,7 @@ impl BulkAction {
             skipped.skipped_steps += self.remove_steps(&mut tasks);
             let may_be_refused = match self.action {
                 Action::Requeue | Action::RunNow | Action::Change(_) | Action::DropSignals => true,
-                Action::Cancel | Action::PurgeBacklog => tasks.iter().any(|task| task.is_step || task.is_workflow),
+                Action::Cancel | Action::PurgeBacklog => tasks.iter().any(|task| task.is_step || task.policy.workflow),
                 Action::Discard | Action::Purge => false,
             };
             if may_be_refused && let Some(first) = tasks.first() {

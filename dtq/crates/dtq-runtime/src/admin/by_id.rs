@@ -212,8 +212,8 @@ impl Requeue {
 }
 
 impl Client {
-    /// Changes the priority, the due time or the attempts of a task that is waiting to run. It keeps its id and its
-    /// keys.
+    /// Changes the options of a task that is waiting to run, such as its priority or its due time. It keeps its id and
+    /// its keys.
     ///
     /// ```
     /// use std::time::Duration;

@@ -57,7 +57,7 @@ pub(super) async fn act(
 
 /// Returns true if a summary proves that its task needs no check. A task with a key may be shared with a workflow.
 fn is_ordinary(task: &TaskSummary) -> bool {
-    !task.is_step && task.key().is_none() && !task.is_workflow
+    !task.is_step && task.key().is_none() && !task.policy.workflow
 }
 
 enum Decision {

@@ -9,14 +9,24 @@ use super::overrides::Overrides;
 use super::{ActionCall, Client, Handle, KeyLookup};
 use crate::task::definition::Task;
 
+/// The longest time to live or retention that a change can set. Every store keeps it exactly.
+const LONGEST: Duration = Duration::from_secs(100 * 366 * 24 * 3600);
+
 /// New options for tasks that are waiting to run: see [`Client::change`] and
 /// [`Tasks::change`](crate::admin::Tasks::change). A task keeps the options that are not set.
+///
+/// A change can only make dtq keep a task for longer: a shorter [`ttl`](Self::ttl) or [`retention`](Self::retention)
+/// is [refused](crate::admin::ChangeRefusal::WouldKeepLess), and so is turning off [`dead_letter`](Self::dead_letter).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[must_use = "pass the changes to `change`"]
 pub struct TaskChanges {
     priority: Option<u8>,
     due: Delay,
     max_attempts: Option<u32>,
+    max_crashes: Option<u32>,
+    ttl: Option<Duration>,
+    retention: Option<Duration>,
+    dead_letter: Option<bool>,
 }
 
 impl TaskChanges {
@@ -49,14 +59,37 @@ impl TaskChanges {
         Self { max_attempts: Some(attempts), ..self }
     }
 
+    /// Sets how many attempts may lose their worker, including those that already have: at least 1.
+    pub fn max_crashes(self, crashes: u32) -> Self {
+        Self { max_crashes: Some(crashes), ..self }
+    }
+
+    /// Extends the time to live, which still counts from the enqueue.
+    pub fn ttl(self, ttl: Duration) -> Self {
+        Self { ttl: Some(ttl), ..self }
+    }
+
+    /// Extends the time for which the finished task is kept.
+    pub fn retention(self, retention: Duration) -> Self {
+        Self { retention: Some(retention), ..self }
+    }
+
+    /// With `true`, makes the task a dead letter if it fails permanently. A step of a workflow cannot become one.
+    pub fn dead_letter(self, keep: bool) -> Self {
+        Self { dead_letter: Some(keep), ..self }
+    }
+
     pub(crate) fn check(self, client: &Client) -> Result<CheckedChanges, InvalidChanges> {
-        let Self { priority, due, max_attempts } = self;
+        let Self { priority, due, max_attempts, max_crashes, ttl, retention, dead_letter } = self;
         let invalid = |message: &str| Err(InvalidChanges(message.to_owned()));
         if self == Self::new() {
-            return invalid("there is nothing to change: give a priority, a delay, a time or a number of attempts");
+            return invalid("there is nothing to change: give at least one option, such as a priority or a delay");
         }
-        if max_attempts == Some(0) {
-            return invalid("the maximum number of attempts must be at least 1");
+        if max_attempts == Some(0) || max_crashes == Some(0) {
+            return invalid("the maximum number of attempts or crashes must be at least 1");
+        }
+        if ttl.max(retention) > Some(LONGEST) {
+            return invalid("a ttl or a retention can be at most 100 years");
         }
         let max_delay = client.limits().max_delay;
         match due {
@@ -70,16 +103,19 @@ impl TaskChanges {
             _ => {}
         }
         let priority = priority.map(Priority::new).transpose().map_err(|error| InvalidChanges(error.to_string()))?;
-        // The stores count whole milliseconds, and a bulk change compares their due times with this.
-        let due = due.duration().map_or(due, |delay| Delay::After(Duration::from_millis(millis(delay))));
-        Ok(CheckedChanges { priority, due, max_attempts })
+        // The stores count whole milliseconds, and a bulk change compares their times with these.
+        let whole_millis = |duration| Duration::from_millis(millis(duration));
+        let due = due.duration().map(whole_millis).map_or(due, Delay::After);
+        let (ttl, retention) = (ttl.map(whole_millis), retention.map(whole_millis));
+        Ok(CheckedChanges { priority, due, max_attempts, max_crashes, ttl, retention, dead_letter })
     }
 }
 
 impl Overrides {
     /// Checks the options of a change that a front end has parsed.
     pub fn to_changes(&self, client: &Client) -> Result<CheckedChanges, InvalidChanges> {
-        TaskChanges { priority: self.priority, due: self.delay, max_attempts: self.max_attempts }.check(client)
+        let Self { priority, delay: due, max_attempts, max_crashes, ttl, retention, dead_letter, .. } = *self;
+        TaskChanges { priority, due, max_attempts, max_crashes, ttl, retention, dead_letter }.check(client)
     }
 }
 

@@ -115,7 +115,8 @@ impl OptionSet for OfSchedule {
 
 impl OptionSet for OfChange {
     fn contains(option: &NamedOption) -> bool {
-        ["priority", "max_attempts", "delay", "at"].contains(&option.name)
+        ["priority", "max_attempts", "max_crashes", "ttl", "retention", "dead_letter", "delay", "at"]
+            .contains(&option.name)
     }
 }
 

@@ -169,8 +169,7 @@ fn summary(view: &View<'_>, query: &TaskQuery, row: &Row<'_>, head: &Head) -> Jo
         task: row.get(col!("name"))?,
         status: head.status,
         attempt: head.attempt,
-        max_attempts: head.policy.max_attempts,
-        is_workflow: head.policy.workflow,
+        policy: head.policy,
         priority: head.priority,
         enqueued_at: head.enqueued_at,
         status_since: match head.status {

@@ -125,7 +125,7 @@ fn describe_next(task: &TaskSummary, now: Timestamp) -> String {
     if waits_for.is_empty() {
         return due.unwrap_or_default();
     }
-    let timer = if task.is_workflow { "timer " } else { "" };
+    let timer = if task.policy.workflow { "timer " } else { "" };
     match due {
         Some(due) => format!("waiting for {waits_for} ({timer}{due})"),
         None => format!("waiting for {waits_for}"),
@@ -138,7 +138,10 @@ fn attempts(task: &TaskSummary) -> String {
     if task.status == Status::Cancelled {
         return String::new();
     }
-    let started =
-        if is_attempt_started(task.status, task.is_workflow) { task.attempt } else { task.attempt.saturating_sub(1) };
-    attempts_of_max(started, task.max_attempts)
+    let started = if is_attempt_started(task.status, task.policy.workflow) {
+        task.attempt
+    } else {
+        task.attempt.saturating_sub(1)
+    };
+    attempts_of_max(started, task.policy.max_attempts)
 }

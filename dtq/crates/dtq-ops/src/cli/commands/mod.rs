@@ -40,7 +40,7 @@ pub(super) enum SessionCommand {
     Cancel(actions::Cancel),
     /// Queue delayed and retrying tasks before they are due
     RunNow(actions::Selection),
-    /// Change the priority, due time or attempts of pending tasks
+    /// Change the priority, due time or other options of pending tasks
     Change(actions::Change),
     /// Requeue finished tasks; their attempt count restarts at 1
     Requeue(actions::Requeue),

@@ -125,7 +125,7 @@ impl Investigation<'_> {
             dead_letters: select(Status::DeadLettered),
             requeue_refusal: None,
             can_requeue: tasks.iter().any(|task| task.status == Status::DeadLettered),
-            has_workflows: tasks.iter().any(|task| task.is_workflow),
+            has_workflows: tasks.iter().any(|task| task.policy.workflow),
             unfinished_saga: None,
             names,
             group,
@@ -275,7 +275,7 @@ fn covers(error: &CommonError, task: &TaskSummary) -> bool {
 
 fn is_significant(error: &CommonError, tasks: &[&TaskSummary]) -> bool {
     let is_stuck_workflow = |task: &&TaskSummary| {
-        task.is_workflow && task.status == Status::Retrying && task.attempt >= MAX_WORKFLOW_FAILURES
+        task.policy.workflow && task.status == Status::Retrying && task.attempt >= MAX_WORKFLOW_FAILURES
     };
     match error.kind {
         ErrorKind::RateLimited => false,

@@ -108,7 +108,7 @@ async fn check_requeue(client: &Client, error: &mut CommonError, letters: &[&Tas
 
     let (mut refusal, mut can_requeue) = (None, false);
     for letter in letters.iter().step_by(letters.len().div_ceil(EXAMPLES).max(1)) {
-        let own = if letter.is_workflow { client.requeue_refusal(&letter.id).await? } else { None };
+        let own = if letter.policy.workflow { client.requeue_refusal(&letter.id).await? } else { None };
         can_requeue |= own.is_none();
         refusal = refusal.or(own);
     }

@@ -205,7 +205,7 @@ fn is_failing(task: &TaskSummary, queue: &QueueState, now: Timestamp) -> bool {
         Status::Retrying => true,
         Status::Delayed => failure.kind.postpones() && !has_snoozed(task, queue, now),
         // The retry is due, or has begun.
-        _ => task.attempt > 1 || (failure.kind == ErrorKind::RateLimited && !task.is_workflow),
+        _ => task.attempt > 1 || (failure.kind == ErrorKind::RateLimited && !task.policy.workflow),
     }
 }
 

@@ -113,7 +113,7 @@ pub(super) async fn run_now(
     on_tasks(&site, &access, Action::RunNow, body.into_request()?).await
 }
 
-/// Changes the priority, due time or attempts of the tasks that match a filter and are waiting to run.
+/// Changes the priority, due time or other options of the tasks that match a filter and are waiting to run.
 #[utoipa::path(
     post,
     path = "/tasks/change",

@@ -170,7 +170,7 @@ request_body! {
     struct ChangeRequest { options: ChangeOptionFields, reason: Reason }
 }
 
-/// Changes the priority, due time or attempts of a task that is waiting to run.
+/// Changes the priority, due time or other options of a task that is waiting to run.
 #[utoipa::path(
     post,
     path = "/tasks/{id}/change",

@@ -206,7 +206,7 @@ fn task_row(visit: &Visit, task: &TaskSummary, has_groups: bool) -> Markup {
             task.status,
             Status::Queued | Status::Delayed | Status::Waiting | Status::Expired | Status::Cancelled
         );
-    let limit = task.max_attempts.map(|limit| format!(" of {limit}")).unwrap_or_default();
+    let limit = task.policy.max_attempts.map(|limit| format!(" of {limit}")).unwrap_or_default();
     let attempt = if has_started { Some(format!("{}{limit}", task.attempt)) } else { None };
     let current_failure =
         if matches!(task.status, Status::Succeeded | Status::Waiting) { None } else { task.last_failure.as_ref() };
