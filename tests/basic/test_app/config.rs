@@ -42,7 +42,11 @@ async fn perishes_as_a_step(flow: &Flow) -> Result<(), TaskError> {
 
 #[dtq::task]
 async fn perishes_before_its_time(flow: &Flow) -> Result<(), TaskError> {
-    Ok(flow.run(perishable::enqueue().at(flow.now().plus(2 * HOUR)).ttl(HOUR)).await?)
+    let at = flow.now().plus(2 * HOUR);
+    // The time to live of a final step begins later.
+    flow.finally(throttled::enqueue().at(at).ttl(HOUR));
+    flow.sleep(HOUR + HOUR / 2).await;
+    Ok(flow.run(perishable::enqueue().at(at).ttl(HOUR / 4)).await?)
 }
 
 #[dtq::task(max_attempts = 1)]
@@ -115,8 +119,9 @@ async fn a_setting_that_refuses_a_call_is_named_and_undoes_no_saga(t: &TestApp) 
 #[dtq::test]
 async fn a_step_that_would_expire_before_its_time_is_refused(t: &TestApp) {
     let workflow = perishes_before_its_time::enqueue().await.unwrap();
-    let _ = t.drain().await;
+    t.run_to_end().await.assert_ran::<throttled>(1).assert_ran::<perishable>(0);
     let record = workflow.record().await.unwrap().unwrap();
+    assert_eq!(record.status, Status::DeadLettered);
     assert!(record.last_failure().unwrap().message.contains("would expire before it is due"), "{record:?}");
 }
 

@@ -71,15 +71,15 @@ impl Verb {
     }
 }
 
-const TWO_DAYS: Duration = Duration::from_secs(2 * 24 * 3600);
-
 impl Amendment {
     pub(super) fn changes(self) -> TaskChanges {
         match self {
             Self::Reprioritize(level) => TaskChanges::new().priority(level),
             Self::Postpone(seconds) => TaskChanges::new().delay(Duration::from_secs(seconds)),
             Self::AllowAttempts(limit) => TaskChanges::new().max_attempts(limit),
-            Self::KeepLonger(seconds) => TaskChanges::new().ttl(Duration::from_secs(seconds)).retention(TWO_DAYS),
+            Self::KeepLonger(seconds) => {
+                TaskChanges::new().extend_ttl(Duration::from_secs(seconds)).extend_retention(Amendment::RETENTION)
+            }
         }
     }
 }

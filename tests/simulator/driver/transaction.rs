@@ -266,9 +266,7 @@ impl Driver<'_> {
         let never_expires = self.client.get(&task.id).await?.is_some_and(|record| record.policy.ttl.is_none());
         let mut versions = function_named(&task.task).into_iter().flat_map(|id| self.run.versions_of(id));
         let is_allowed = match amendment {
-            Amendment::Reprioritize(_) => true,
-            // It applies only to tasks that may expire before the request is applied.
-            Amendment::KeepLonger(_) => false,
+            Amendment::Reprioritize(_) | Amendment::KeepLonger(_) => true,
             Amendment::AllowAttempts(_) => !task.policy.workflow,
             Amendment::Postpone(seconds) => {
                 versions.all(|function| function.ordered().is_none())

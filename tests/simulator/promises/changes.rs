@@ -16,7 +16,9 @@ pub(crate) fn check_change(run: &Run, amendment: Amendment, task: &TaskSummary, 
     let has_option = match amendment {
         Amendment::Reprioritize(level) => task.priority.level() == level,
         Amendment::AllowAttempts(limit) => task.policy.max_attempts == Some(limit),
-        Amendment::KeepLonger(seconds) => task.policy.ttl == Some(Duration::from_secs(seconds)),
+        Amendment::KeepLonger(seconds) => {
+            task.policy.ttl.is_none_or(|ttl| ttl.as_secs() >= seconds) && task.policy.retention >= Amendment::RETENTION
+        }
         Amendment::Postpone(0) => matches!(task.status, Status::Queued | Status::Waiting),
         Amendment::Postpone(seconds) => {
             // A merged call has a due time of its own.
@@ -38,4 +40,9 @@ pub(crate) fn check_postponed(ledger: &mut Ledger, events: &[(TaskId, Event)]) {
             ledger.report(Promise::ChangesTakeEffect, format!("{id} started at {}, but was due at {due}", event.at));
         }
     }
+}
+
+impl Amendment {
+    /// The retention that [`Amendment::KeepLonger`] asks for.
+    pub(crate) const RETENTION: Duration = Duration::from_secs(2 * 24 * 3600);
 }

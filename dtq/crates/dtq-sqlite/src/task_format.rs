@@ -468,7 +468,7 @@ impl Head {
         if self.status.has_due_time() && !is_indefinite { Some(due) } else { None }
     }
 
-    /// Returns when the time to live ends. A requeue or a merged call starts it again.
+    /// Returns when the time to live ends. A merged call starts it again.
     pub(crate) fn expires_at(&self) -> Option<Timestamp> {
         let began = self.ttl_from.unwrap_or(self.enqueued_at);
         if self.flags.is_started_workflow() {

@@ -76,7 +76,7 @@ fn stored_by_mistake() -> TaskBuilder {
 }
 
 fn correction() -> TaskChanges {
-    to().ttl(9 * HOUR).retention(2 * HOUR).dead_letter(true).max_crashes(7)
+    to().extend_ttl(9 * HOUR).extend_retention(2 * HOUR).dead_letter().max_crashes(7)
 }
 
 async fn a_corrected_task_outlives_its_old_time_to_live(w: &World) {
@@ -96,39 +96,53 @@ async fn a_corrected_task_outlives_its_old_time_to_live(w: &World) {
 }
 
 async fn a_longer_time_to_live_ends_too_and_keeps_an_order(w: &World) {
-    let ids = w.enqueue_many(3, || stored_by_mistake().ordered("g", OnDeadLetter::Release)).await;
-    let first = w.claim_one().await;
-    for id in &ids[1..] {
-        change(w, id, correction()).await;
+    let ids = w.enqueue_many(2, || stored_by_mistake().ordered("g", OnDeadLetter::Release)).await;
+    w.claim_one().await;
+    change(w, &ids[1], correction()).await;
+    for (hours, status) in [(8, Status::Waiting), (1, Status::Expired)] {
+        w.advance(hours * HOUR);
+        w.store().claim(Claim { reclaim_until: None, ..claim_request(1) }).await.unwrap();
+        assert_eq!(w.status(&ids[1]).await, status);
     }
-    w.advance(8 * HOUR);
-    w.store().claim(Claim { reclaim_until: None, ..claim_request(1) }).await.unwrap();
-    assert_eq!(w.status(&ids[1]).await, Status::Waiting);
-    w.succeed(&first).await;
-    assert_eq!(w.status(&ids[1]).await, Status::Queued);
-
-    w.advance(HOUR);
-    assert_eq!(run_all(w).await, []);
-    assert_eq!((w.status(&ids[1]).await, w.status(&ids[2]).await), (Status::Expired, Status::Expired));
 }
 
-async fn a_task_that_was_to_expire_first_needs_a_due_time(w: &World) {
-    let delivery = w.running(stored_by_mistake()).await;
+async fn a_retry_beyond_the_old_time_to_live_keeps_its_backoff(w: &World) {
+    let delivery = w.running(stored_by_mistake().ordered("g", OnDeadLetter::Release)).await;
     w.retry(&delivery, 5 * HOUR).await;
     let id = delivery.lease.task_id;
-    assert_refused(w, &id, correction(), ActionOutcome::Unchangeable(ChangeRefusal::NeedsDueTime)).await;
-    change(w, &id, correction().delay(6 * HOUR)).await;
-    w.advance(5 * HOUR);
+    change(w, &id, correction()).await;
+    w.advance(4 * HOUR);
     assert!(w.claim(1).await.is_empty());
     w.advance(HOUR);
     assert_eq!(run_all(w).await, [id]);
 }
 
-async fn a_bulk_correction_skips_the_tasks_that_need_none(w: &World) {
+async fn an_overdue_task_is_saved_until_a_claim_has_expired_it(w: &World) {
+    let ordered = w.enqueue_many(2, || stored_by_mistake().ordered("g", OnDeadLetter::Release)).await;
+    let first = w.claim_one().await;
+    let mut ids = vec![ordered[1].clone()];
+    for status in [Status::Retrying, Status::Delayed, Status::Queued] {
+        ids.push(w.create_as(status, stored_by_mistake()).await.id);
+    }
+    w.advance(4 * HOUR);
+    w.succeed(&first).await;
+    assert_refused(w, &ids[1], to().extend_ttl(4 * HOUR), ActionOutcome::InvalidStatus(Status::Expired)).await;
+    for id in &ids {
+        change(w, id, correction()).await;
+    }
+    let mut started = run_all(w).await;
+    started.sort();
+    assert_eq!(started, ids);
+}
+
+async fn a_bulk_correction_shortens_nothing(w: &World) {
     w.enqueue_many(3, stored_by_mistake).await;
-    w.enqueue(task("a")).await;
-    let report = w.client().tasks().change(correction(), "").await.unwrap();
-    assert_eq!((report.done, report.skipped, report.refused.len()), (3, 1, 0));
+    let generous = w.enqueue(task("a").retention(9 * HOUR)).await;
+    for done in [4, 0] {
+        assert_eq!(w.client().tasks().change(correction(), "").await.unwrap().done, done);
+    }
+    let policy = w.record(&generous).await.policy;
+    assert_eq!((policy.ttl, policy.retention, policy.max_crashes), (None, 9 * HOUR, 7));
 }
 
 async fn a_task_starts_at_its_new_time(w: &World) {
@@ -209,11 +223,7 @@ async fn a_conflict_changes_no_option(w: &World) {
         (w.enqueue(task("a").workflow()).await, to().max_attempts(3), ChangeRefusal::WorkflowAttempts),
         (w.enqueue(task("a").ttl(HOUR)).await, to().delay(HOUR), ChangeRefusal::WouldExpire),
         (w.enqueue(task("a").workflow()).await, to().max_crashes(3), ChangeRefusal::WorkflowAttempts),
-        (w.enqueue(task("a").ttl(HOUR)).await, to().ttl(2 * HOUR).delay(2 * HOUR), ChangeRefusal::WouldExpire),
-        (w.enqueue(task("a").ttl(2 * HOUR)).await, to().ttl(HOUR), ChangeRefusal::WouldKeepLess),
-        (w.enqueue(task("a")).await, to().ttl(HOUR), ChangeRefusal::WouldKeepLess),
-        (w.enqueue(task("a")).await, to().retention(HOUR / 2), ChangeRefusal::WouldKeepLess),
-        (w.enqueue(task("a")).await, to().dead_letter(false), ChangeRefusal::WouldKeepLess),
+        (w.enqueue(task("a").ttl(HOUR)).await, to().extend_ttl(2 * HOUR).delay(2 * HOUR), ChangeRefusal::WouldExpire),
     ];
     for (id, changes, reason) in cases {
         assert_refused(w, &id, changes, ActionOutcome::Unchangeable(reason)).await;
@@ -222,7 +232,7 @@ async fn a_conflict_changes_no_option(w: &World) {
 
 async fn invalid_changes_are_errors(w: &World) {
     let id = w.enqueue(task("a")).await;
-    let out_of_range = [to().priority(10), to().max_attempts(0), to().max_crashes(0), to().ttl(Duration::MAX)];
+    let out_of_range = [to().priority(10), to().max_attempts(0), to().max_crashes(0), to().extend_ttl(Duration::MAX)];
     for changes in [to(), to().delay(9000 * HOUR), to().at(Timestamp::MAX)].into_iter().chain(out_of_range) {
         assert!(
             matches!(w.client().change(&id, changes, "").await, Err(ChangeError::InvalidChanges(_))),
@@ -275,8 +285,9 @@ on_all_stores! {
     the_next_attempt_has_the_new_options,
     a_corrected_task_outlives_its_old_time_to_live,
     a_longer_time_to_live_ends_too_and_keeps_an_order,
-    a_task_that_was_to_expire_first_needs_a_due_time,
-    a_bulk_correction_skips_the_tasks_that_need_none,
+    a_retry_beyond_the_old_time_to_live_keeps_its_backoff,
+    an_overdue_task_is_saved_until_a_claim_has_expired_it,
+    a_bulk_correction_shortens_nothing,
     a_task_starts_at_its_new_time,
     only_a_delay_begins_again_after_the_clock_is_set_back,
     an_ordered_task_stays_in_its_order,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use dtq::__private::{Fields, Payload, current_flow};
 use dtq::admin::{ActionOutcome, ChangeRefusal, TaskChanges};
 use dtq::prelude::*;
-use dtq::types::{ErrorKind, Status};
+use dtq::types::{ErrorKind, Status, TaskId};
 use dtq::{AttemptOutcome, Call, Implementation, NewSchedule, Recurrence, RunningWorker, TaskDef, Worker};
 use dtq_tests::{TIMEOUT, WorkerFixture, World, eventually, on_all_stores};
 
@@ -198,34 +198,75 @@ version!(
     |_| { run_late_step().await }
 );
 
-async fn a_longer_timeout_reaches_a_started_workflow_and_its_steps(w: &World) {
-    let fixture = WorkerFixture::new(w);
-    let worker = deploy::<TooShort>(&fixture).await;
-    let workflow = Call::new(TooShort).on(&fixture.client).await.unwrap();
+/// Starts a workflow under the wrong timeout. No worker serves the queue of its step.
+async fn start_too_short(fixture: &WorkerFixture<'_>) -> (Handle<Option<u64>>, TaskId) {
+    let worker = deploy::<TooShort>(fixture).await;
+    let workflow = Call::new(TooShort).dead_letter(false).on(&fixture.client).await.unwrap();
     fixture.reaches(&workflow, Status::Waiting).await;
     worker.stop().await;
     let step = fixture.client.history(workflow.id()).await.unwrap().steps().next().unwrap().task.clone().unwrap();
-    let refusal = fixture.client.change(&step, TaskChanges::new().dead_letter(true), "").await.unwrap();
-    assert_eq!(refusal, ActionOutcome::Unchangeable(ChangeRefusal::StepDeadLetter));
+    (workflow, step)
+}
 
-    let worker = deploy::<Extended>(&fixture).await;
-    let is_declared = async || {
-        let definitions = w.store().definitions(Some("extended_flow")).await.unwrap();
-        definitions.into_values().find(|json| json.contains("10800000"))
-    };
-    eventually("the new definition", is_declared).await;
-    w.advance(2 * HOUR);
+async fn serve(fixture: &WorkerFixture<'_>, step: &TaskId) -> RunningWorker {
     let mut app = fixture.app();
     app.only_registered().register::<late_step>();
     let config = WorkerFixture::config().queues([step.queue().clone()]);
-    let step_worker = Worker::new(fixture.client.clone(), app, config).unwrap().start().await.unwrap();
+    Worker::new(fixture.client.clone(), app, config).unwrap().start().await.unwrap()
+}
+
+async fn a_longer_timeout_reaches_a_started_workflow_and_outlasts_a_rollback(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let (workflow, step) = start_too_short(&fixture).await;
+    w.advance(2 * HOUR);
+    let worker = deploy::<Extended>(&fixture).await;
+    eventually("the new deadline", async || w.record(workflow.id()).await.due_at.filter(|due| *due > w.now())).await;
+    worker.stop().await;
+
+    let workers = [deploy::<TooShort>(&fixture).await, serve(&fixture, &step).await];
     assert_eq!(workflow.result(TIMEOUT).await.unwrap(), Some(1));
-    step_worker.stop().await;
+    for worker in workers {
+        worker.stop().await;
+    }
+}
+
+async fn a_longer_timeout_is_too_late_once_a_step_has_missed_the_old_one(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let (workflow, step) = start_too_short(&fixture).await;
+    w.advance(2 * HOUR);
+    let worker = serve(&fixture, &step).await;
+    eventually("the step is stopped", async || (w.status(&step).await == Status::Cancelled).then_some(())).await;
+    worker.stop().await;
+
+    let worker = deploy::<Extended>(&fixture).await;
+    fixture.reaches(&workflow, Status::Cancelled).await;
     worker.stop().await;
 }
 
+async fn a_change_keeps_a_started_workflow_for_longer_but_makes_no_step_a_dead_letter(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let (workflow, step) = start_too_short(&fixture).await;
+    let changes = TaskChanges::new().dead_letter().extend_retention(9 * HOUR);
+    let due_at = w.record(workflow.id()).await.due_at;
+    assert_eq!(workflow.change(changes, "").await.unwrap(), ActionOutcome::Done);
+    let record = w.record(workflow.id()).await;
+    assert_eq!((record.status, record.due_at), (Status::Waiting, due_at));
+    assert_eq!((record.policy.dead_letter, record.policy.retention), (true, 9 * HOUR));
+    let refusal = fixture.client.change(&step, changes, "").await.unwrap();
+    assert_eq!(refusal, ActionOutcome::Unchangeable(ChangeRefusal::StepDeadLetter));
+
+    let workers = [deploy::<TooShort>(&fixture).await, serve(&fixture, &step).await];
+    assert_eq!(workflow.result(TIMEOUT).await.unwrap(), Some(1));
+    assert_eq!(w.record(workflow.id()).await.policy.retention, 9 * HOUR);
+    for worker in workers {
+        worker.stop().await;
+    }
+}
+
 on_all_stores! {
-    a_longer_timeout_reaches_a_started_workflow_and_its_steps,
+    a_longer_timeout_reaches_a_started_workflow_and_outlasts_a_rollback,
+    a_longer_timeout_is_too_late_once_a_step_has_missed_the_old_one,
+    a_change_keeps_a_started_workflow_for_longer_but_makes_no_step_a_dead_letter,
     a_timeout_reaches_dead_letters_and_waiting_tasks,
     a_schedule_keeps_only_the_options_of_its_call,
     a_started_workflow_keeps_its_deadline,

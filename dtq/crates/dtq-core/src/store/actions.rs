@@ -96,6 +96,7 @@ pub enum TaskAction {
     RunNow,
     /// Changes the options of tasks in the backlog. A task gets either all the new options or a [`ChangeRefusal`].
     ///
+    /// - A longer time to live also applies if the old one has ended, as long as no claim has recorded that.
     /// - If the new due time is in the future, the task becomes `delayed`, unless it is retrying. If that changes its
     ///   status, the event is `RetryScheduled`.
     /// - If the new due time has passed, a delayed or retrying task is promoted, as by [`TaskAction::RunNow`].

@@ -16,12 +16,12 @@ pub struct CheckedChanges {
     pub max_attempts: Option<u32>,
     /// The new crash limit.
     pub max_crashes: Option<u32>,
-    /// The new time to live. It counts from the same instant as the old one.
+    /// The least time to live. It counts from the same instant as the old one.
     pub ttl: Option<Duration>,
-    /// The new retention.
+    /// The least retention.
     pub retention: Option<Duration>,
-    /// Whether the task becomes a dead letter if it fails permanently.
-    pub dead_letter: Option<bool>,
+    /// True to make the task a dead letter if it fails permanently.
+    pub dead_letter: bool,
 }
 
 impl CheckedChanges {
@@ -30,9 +30,9 @@ impl CheckedChanges {
         Policy {
             max_attempts: self.max_attempts.map_or(old.max_attempts, attempt_limit),
             max_crashes: self.max_crashes.unwrap_or(old.max_crashes),
-            ttl: self.ttl.or(old.ttl),
-            retention: self.retention.unwrap_or(old.retention),
-            dead_letter: self.dead_letter.unwrap_or(old.dead_letter),
+            ttl: old.ttl.map(|ttl| ttl.max(self.ttl.unwrap_or_default())),
+            retention: old.retention.max(self.retention.unwrap_or_default()),
+            dead_letter: old.dead_letter || self.dead_letter,
             ..old
         }
     }
@@ -74,7 +74,7 @@ impl fmt::Display for CheckedChanges {
             self.max_crashes.map(|crashes| format!("max_crashes {crashes}")),
             self.ttl.map(|ttl| format!("ttl {}", humantime::format_duration(ttl))),
             self.retention.map(|retention| format!("retention {}", humantime::format_duration(retention))),
-            self.dead_letter.map(|is_kept| format!("dead_letter {is_kept}")),
+            self.dead_letter.then(|| "dead_letter true".to_owned()),
         ];
         f.write_str(&Vec::from_iter(options.into_iter().flatten()).join(", "))
     }
@@ -86,7 +86,7 @@ impl fmt::Display for CheckedChanges {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum ChangeRefusal {
-    /// It is a workflow that has started.
+    /// It is a workflow that has started, so only its retention and `dead_letter` can change.
     StartedWorkflow,
     /// It has lost its worker, and is about to run again.
     Reclaimed,
@@ -96,13 +96,8 @@ pub enum ChangeRefusal {
     NoAttemptLeft,
     /// It is in an ordered group, and so cannot get a due time.
     Ordered,
-    /// It would get a shorter time to live or retention, or no longer become a dead letter. Its keys, its ordered group
-    /// or its workflow may depend on these options.
-    WouldKeepLess,
     /// It is a step, so its error goes to its workflow instead of making it a dead letter.
     StepDeadLetter,
-    /// It was to expire before it is due, so a new time to live needs a new due time.
-    NeedsDueTime,
     /// Its time to live would end before the new due time.
     WouldExpire,
 }
@@ -110,7 +105,9 @@ pub enum ChangeRefusal {
 impl fmt::Display for ChangeRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::StartedWorkflow => "it is a workflow that has started; change its steps instead",
+            Self::StartedWorkflow => {
+                "it is a workflow that has started; change the priority, due time or attempts of its steps instead"
+            }
             Self::Reclaimed => "it has lost its worker, and runs again before other tasks; to stop it, cancel it",
             Self::WorkflowAttempts => "a workflow has no limit on attempts or crashes; set one on its steps instead",
             Self::NoAttemptLeft => "it has already used that many attempts; allow more, or cancel it",
@@ -118,11 +115,7 @@ impl fmt::Display for ChangeRefusal {
                 "its due time would hold up its whole ordered group; pause the group instead, or use run-now to skip a \
                  backoff"
             }
-            Self::WouldKeepLess => {
-                "a change cannot shorten its ttl or retention, or turn off dead_letter; cancel or purge it instead"
-            }
-            Self::StepDeadLetter => "it is a step, whose workflow receives its error; leave out dead_letter",
-            Self::NeedsDueTime => "it was to expire before it is due; give it a new delay or time as well",
+            Self::StepDeadLetter => "it is a step, which never becomes a dead letter; leave out that option",
             Self::WouldExpire => "its time to live would end first; choose an earlier time, or a longer ttl",
         })
     }

@@ -39,7 +39,7 @@ pub enum AuditAction {
     Requeue,
     /// Delayed or retrying tasks were queued before they were due.
     RunNow,
-    /// Tasks got another priority, due time or attempt limit.
+    /// Tasks got other options, such as another priority or due time.
     Change,
     /// Dead letters were discarded.
     Discard,

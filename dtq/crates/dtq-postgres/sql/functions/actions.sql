@@ -37,29 +37,34 @@ BEGIN
     RETURN CASE WHEN _other IS NOT NULL THEN outcome('key_conflict', _other) END;
 END $$;
 
-CREATE FUNCTION new_due_time(_change action, _now timestamptz) RETURNS timestamptz STABLE
-RETURN coalesce(from_millis(_change.due_at_ms), _now + millis(_change.delay_ms));
+-- Gives a task the options of a change, except its due time. An option that the change leaves out is NULL.
+CREATE FUNCTION apply_options(INOUT _task tasks, _change action) LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+    _task.priority := coalesce(_change.priority, _task.priority);
+    -- A change writes "unlimited" as `max_counter()`, and the table as NULL.
+    _task.max_attempts := nullif(coalesce(_change.max_attempts, _task.max_attempts), max_counter());
+    _task.max_crashes := coalesce(_change.max_crashes, _task.max_crashes);
+    _task.retention_ms := greatest(_change.retention_ms, _task.retention_ms);
+    _task.dead_letter := _task.dead_letter OR _change.dead_letter IS TRUE;
+    IF _change.ttl_ms > _task.ttl_ms THEN
+        _task.expires_at := _task.expires_at + millis(_change.ttl_ms - _task.ttl_ms);
+        _task.ttl_ms := _change.ttl_ms;
+    END IF;
+END $$;
 
--- Returns why a task cannot be changed, as a `ChangeRefusal`, or NULL if it can. An option that the change leaves out
--- is NULL, so no condition on it applies.
+-- Returns why a task cannot be changed, as a `ChangeRefusal`, or NULL if it can.
 CREATE FUNCTION refusal_of_change(_task tasks, _change action) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
-    _due_at pg_catalog.timestamptz := new_due_time(_change, clock());
-    _keeps_less boolean := _change.ttl_ms IS NOT NULL AND (_task.ttl_ms IS NULL OR _change.ttl_ms < _task.ttl_ms)
-        OR _change.retention_ms < _task.retention_ms
-        OR _task.dead_letter AND NOT _change.dead_letter;
-    _added_ttl_ms bigint := coalesce(_change.ttl_ms - _task.ttl_ms, 0);
-    _expires_first boolean := _task.status IN ('delayed', 'retrying') AND _task.due_at >= _task.expires_at;
+    _due_at pg_catalog.timestamptz := coalesce(from_millis(_change.due_at_ms), clock() + millis(_change.delay_ms));
+    _concerns_start boolean := num_nonnulls(_change.priority, _due_at, _change.max_attempts) > 0;
     _reason pg_catalog.text := CASE
-        WHEN _task.workflow_started THEN 'started_workflow'
+        WHEN _task.workflow_started AND _concerns_start THEN 'started_workflow'
         WHEN _task.is_reclaimed THEN 'reclaimed'
         WHEN coalesce(_change.max_attempts, _change.max_crashes) IS NOT NULL AND _task.workflow THEN 'workflow_attempts'
         WHEN _change.max_attempts <= used_attempts(_task) THEN 'no_attempt_left'
         WHEN _due_at IS NOT NULL AND _task.ordering <> 'merge' THEN 'ordered'
-        WHEN _keeps_less THEN 'would_keep_less'
-        WHEN _change.dead_letter <> _task.dead_letter AND _task.is_step THEN 'step_dead_letter'
-        WHEN _added_ttl_ms > 0 AND _expires_first AND _due_at IS NULL THEN 'needs_due_time'
-        WHEN _due_at >= _task.expires_at + millis(_added_ttl_ms) THEN 'would_expire' END;
+        WHEN _change.dead_letter AND NOT _task.dead_letter AND _task.is_step THEN 'step_dead_letter'
+        WHEN _due_at >= (apply_options(_task, _change)).expires_at THEN 'would_expire' END;
 BEGIN
     RETURN CASE WHEN _reason IS NOT NULL THEN outcome('unchangeable', _reason) END;
 END $$;
@@ -88,7 +93,7 @@ BEGIN
             THEN NULL
         WHEN _task.status <> ALL (_action.statuses) THEN outcome(_task.status::text)
         -- The next claim records the expiry.
-        WHEN _action.name IN ('run_now', 'change') AND has_expired(_task) THEN outcome('expired')
+        WHEN _action.name IN ('run_now', 'change') AND has_expired(apply_options(_task, _action)) THEN outcome('expired')
         WHEN _action.name = 'drop_signals' AND (workflow_of(_task.id)).has_unreadable_signals IS NOT TRUE THEN
             outcome('no_unreadable_signals')
         WHEN _action.name IN ('cancel', 'purge_backlog') AND _action.force IS NOT TRUE THEN protection_of(_task)
@@ -161,17 +166,9 @@ END $$;
 CREATE FUNCTION change_task(_old tasks, _change action) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
-    _due_at timestamptz := new_due_time(_change, _now);
-    _task tasks := _old;
+    _due_at timestamptz := coalesce(from_millis(_change.due_at_ms), _now + millis(_change.delay_ms));
+    _task tasks := apply_options(_old, _change);
 BEGIN
-    _task.priority := coalesce(_change.priority, _old.priority);
-    -- A change writes "unlimited" as `max_counter()`, and the table as NULL.
-    _task.max_attempts := nullif(coalesce(_change.max_attempts, _old.max_attempts), max_counter());
-    _task.max_crashes := coalesce(_change.max_crashes, _old.max_crashes);
-    _task.ttl_ms := coalesce(_change.ttl_ms, _old.ttl_ms);
-    _task.expires_at := _old.expires_at + millis(_task.ttl_ms - _old.ttl_ms);
-    _task.retention_ms := coalesce(_change.retention_ms, _old.retention_ms);
-    _task.dead_letter := coalesce(_change.dead_letter, _old.dead_letter);
     IF _due_at > _now THEN
         _task.due_is_absolute := _change.due_at_ms IS NOT NULL;
     END IF;
@@ -187,6 +184,10 @@ BEGIN
         PERFORM promote(_task);
     ELSIF _task.status <> 'queued' THEN
         PERFORM save(_task);
+        -- If its time to live had ended, the task was not promoted when it became the first of its group.
+        IF _task.status = 'waiting' AND NOT _task.workflow_started THEN
+            PERFORM start_if_first(_task.id);
+        END IF;
     ELSIF _task IS DISTINCT FROM _old THEN
         PERFORM set_status(_task, 'queued', _event => NULL);
     END IF;

@@ -215,10 +215,6 @@ impl BulkReport {
             }
             ActionOutcome::KeyConflict(owner) => self.key_conflicts.push(KeyConflict { id, owner }),
             ActionOutcome::Unchangeable(ChangeRefusal::StartedWorkflow) => self.skip("workflow has started"),
-            // After a correction, these are the tasks that were stored under the right setting.
-            ActionOutcome::Unchangeable(ChangeRefusal::WouldKeepLess) => {
-                self.skip("a change cannot shorten ttl or retention, or turn off dead_letter");
-            }
             ActionOutcome::NeedsForce(_) | ActionOutcome::CannotContinue(_) | ActionOutcome::Unchangeable(_) => {
                 self.refused.push(RefusedTask { id, outcome });
             }

@@ -14,9 +14,6 @@ const LONGEST: Duration = Duration::from_secs(100 * 366 * 24 * 3600);
 
 /// New options for tasks that are waiting to run: see [`Client::change`] and
 /// [`Tasks::change`](crate::admin::Tasks::change). A task keeps the options that are not set.
-///
-/// A change can only make dtq keep a task for longer: a shorter [`ttl`](Self::ttl) or [`retention`](Self::retention)
-/// is [refused](crate::admin::ChangeRefusal::WouldKeepLess), and so is turning off [`dead_letter`](Self::dead_letter).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[must_use = "pass the changes to `change`"]
 pub struct TaskChanges {
@@ -26,7 +23,7 @@ pub struct TaskChanges {
     max_crashes: Option<u32>,
     ttl: Option<Duration>,
     retention: Option<Duration>,
-    dead_letter: Option<bool>,
+    dead_letter: bool,
 }
 
 impl TaskChanges {
@@ -64,19 +61,21 @@ impl TaskChanges {
         Self { max_crashes: Some(crashes), ..self }
     }
 
-    /// Extends the time to live, which still counts from the enqueue.
-    pub fn ttl(self, ttl: Duration) -> Self {
+    /// Extends the time to live to at least `ttl`. It still counts from the enqueue, or from the latest merged call.
+    ///
+    /// This also saves a task whose time to live has ended, unless a worker has already marked it as expired.
+    pub fn extend_ttl(self, ttl: Duration) -> Self {
         Self { ttl: Some(ttl), ..self }
     }
 
-    /// Extends the time for which the finished task is kept.
-    pub fn retention(self, retention: Duration) -> Self {
+    /// Keeps the finished task for at least this long.
+    pub fn extend_retention(self, retention: Duration) -> Self {
         Self { retention: Some(retention), ..self }
     }
 
-    /// With `true`, makes the task a dead letter if it fails permanently. A step of a workflow cannot become one.
-    pub fn dead_letter(self, keep: bool) -> Self {
-        Self { dead_letter: Some(keep), ..self }
+    /// Makes the task a dead letter if it fails permanently. A step of a workflow cannot become one.
+    pub fn dead_letter(self) -> Self {
+        Self { dead_letter: true, ..self }
     }
 
     pub(crate) fn check(self, client: &Client) -> Result<CheckedChanges, InvalidChanges> {
@@ -115,6 +114,12 @@ impl Overrides {
     /// Checks the options of a change that a front end has parsed.
     pub fn to_changes(&self, client: &Client) -> Result<CheckedChanges, InvalidChanges> {
         let Self { priority, delay: due, max_attempts, max_crashes, ttl, retention, dead_letter, .. } = *self;
+        if dead_letter == Some(false) {
+            return Err(InvalidChanges(
+                "a change can only turn dead letters on: purge those that you do not need".into(),
+            ));
+        }
+        let dead_letter = dead_letter.is_some();
         TaskChanges { priority, due, max_attempts, max_crashes, ttl, retention, dead_letter }.check(client)
     }
 }

@@ -63,7 +63,7 @@ pub(crate) fn check(
              this option",
         ));
     }
-    // Only the store's clock could refuse this call.
+    // The outbox cannot read the store's clock, so this only warns.
     if task.expires_before_start(Clock::System.now()) {
         tracing::warn!(task = task.task, error = %expires_first(task, "at"), "outbox call will probably expire");
     }

@@ -78,7 +78,7 @@ impl AttemptOutcome {
         each.iter().filter_map(Self::failure)
     }
 
-    pub(crate) fn timed_out(task: &str, limit: Duration) -> Self {
+    pub(crate) fn timed_out(task: &'static str, limit: Duration) -> Self {
         let setting = super::config::cite_timeout(task, limit);
         let message = format!("ran longer than its timeout of {}{setting}", humantime::format_duration(limit));
         Self::Retry { after: None, failure: Failure::new(ErrorKind::Timeout, message) }

@@ -186,10 +186,15 @@ impl Attempt<'_> {
         if let Some(deadline) = self.ctx.missed_step_deadline().filter(|_| !journal.is_decided()) {
             return Some((deadline, deadline::REASON.to_owned()));
         }
-        let timeout = journal.timeout(self.ctx.policy().timeout)?;
-        let deadline = journal.deadline(Some(timeout)).filter(|deadline| *deadline <= journal.now)?;
-        let setting = config::cite_timeout(self.ctx.task(), timeout);
-        Some((deadline, format!("its timeout of {} has passed{setting}", times::format_duration(timeout))))
+        let current = self.ctx.policy().timeout;
+        if let Some(deadline) = journal.deadline(current).filter(|deadline| *deadline <= journal.now) {
+            let timeout = journal.timeout(current)?;
+            let setting = config::cite_timeout(self.ctx.task(), timeout);
+            return Some((deadline, format!("its timeout of {} has passed{setting}", times::format_duration(timeout))));
+        }
+        // The timeout was extended too late, and the function must not mistake the step's error for an ordinary one.
+        let late_step_at = journal.late_step_at.filter(|_| !journal.is_decided())?;
+        Some((late_step_at, "its earlier timeout had passed when a step was due".to_owned()))
     }
 
     /// Returns the deadline of the steps that the workflow enqueues now: its own or that of an ancestor.
@@ -280,7 +285,7 @@ impl Attempt<'_> {
         if matches!(next, Next::End(AttemptOutcome::Drop(_))) && self.must_keep_key().await? {
             execution.milestone = Some(Milestone::Compensating);
         }
-        if execution.milestone.is_some() {
+        if execution.milestone.is_some() || execution.journal.must_extend_timeout(self.ctx.policy().timeout) {
             must_write = true;
         }
         self.write_batches(&mut execution, progress, must_write).await?;

@@ -14,7 +14,6 @@ use dtq_core::types::{Delivery, Record, StepDeadline, TaskId, Timestamp};
 
 use super::descendants::read_journal;
 use super::journal::{Journal, Number};
-use crate::client::current_options::CurrentOptions;
 
 /// Why a step is cancelled.
 pub(crate) const REASON: &str = "the timeout of its workflow has passed";
@@ -86,15 +85,11 @@ impl Parent {
         // A pivot that is missing here has ended, so the history, which is read afterwards, has its outcome.
         let steps = store.unfinished_steps(workflow).await?;
         let Some(journal) = read_journal(store, workflow).await? else { return Ok(Self::default()) };
-        let Some(record) = store.get(workflow).await? else { return Ok(Self::default()) };
-        // Without a definition, only the timeout that the workflow has recorded is known.
-        let defined = CurrentOptions::stored(store, &record.task).await?;
-        let timeout = defined.map_or(Some(Duration::ZERO), |defined| record.policy.timeout_or(defined.policy.timeout));
-        let inherited = match own_step(&record) {
+        let inherited = match store.get(workflow).await?.as_ref().and_then(own_step) {
             Some((parent, _)) => Box::pin(Self::read(store, parent)).await?.deadline,
             None => None,
         };
-        let mut deadline = journal.end_of_timeout(timeout).into_iter().chain(inherited).min();
+        let mut deadline = journal.recorded_deadline().into_iter().chain(inherited).min();
         if let Some(at) = deadline
             && has_started_pivot(store, &journal, &steps, at).await?
         {

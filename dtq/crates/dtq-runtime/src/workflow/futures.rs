@@ -59,10 +59,13 @@ impl Issued {
         let cleanup = self.cleanup_tasks();
         cleanup.iter().try_for_each(check_cleanup).map_err(Stop::Failed)?;
         self.tasks.iter().try_for_each(|task| check_task(task, self.command.is_step())).map_err(Stop::Failed)?;
-        let check_timing = |task: &NewTask| {
-            if task.expires_before_start(now) { Err(expires_first(task, "at")) } else { check_timing(task) }
+        // The time to live of a cleanup begins only when it is enqueued.
+        let too_late = self.tasks.iter().find(|task| task.expires_before_start(now));
+        let timing = match too_late {
+            Some(task) => Err(expires_first(task, "at")),
+            None => self.tasks.iter().chain(cleanup).try_for_each(check_timing),
         };
-        self.tasks.iter().chain(cleanup).try_for_each(check_timing).map_err(|error| match error {
+        timing.map_err(|error| match error {
             // The workflow continues once the setting is corrected.
             EnqueueError::InvalidConfig(reason) => Stop::Blocked(reason),
             error => Stop::Failed(error.to_string()),

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::commands::Command;
-use super::deadline::REASON_IF_NEVER_STARTED;
+use super::deadline::{REASON, REASON_IF_NEVER_STARTED};
 use super::errors::{StepError, Stop};
 use super::futures::Issued;
 use super::saga::{Cleanup, CleanupRun, Ending, Saga};
@@ -473,8 +473,10 @@ pub(super) struct Journal {
     /// When its timeout began: at the first activation of its first round, or at the first write after its latest
     /// requeue.
     started_at: Option<Timestamp>,
-    /// The timeout that it had then, or 0 if it had none. A later version of the program can only extend it.
+    /// The longest timeout with which it has run since then, or 0 if it has run without one.
     timeout_ms: Option<u64>,
+    /// When a worker has first stopped one of its steps because of a deadline, since its latest requeue.
+    pub(super) late_step_at: Option<Timestamp>,
     /// True if the function has ended the workflow by returning.
     pub(super) has_concluded: bool,
     pub(super) saga: Saga,
@@ -587,6 +589,7 @@ impl Journal {
                 self.requeued_at.push(at);
                 self.started_at = None;
                 self.timeout_ms = None;
+                self.late_step_at = None;
             }
             HistoryEntry::OnFailure { name, task } => self.failure_tasks.push(FailureTask { at, name, id: task }),
             HistoryEntry::DropSignals => self.drop_request = Some(position),
@@ -595,7 +598,9 @@ impl Journal {
     }
 
     fn apply_step_end(&mut self, position: Position, at: Timestamp, mut end: StepEnd) {
-        if end.status == Status::Cancelled && end.value.get().trim_matches('"') == REASON_IF_NEVER_STARTED {
+        let reason = if end.status == Status::Cancelled { end.value.get().trim_matches('"') } else { "" };
+        let is_late = [REASON, REASON_IF_NEVER_STARTED].contains(&reason) && !end.shared;
+        if reason == REASON_IF_NEVER_STARTED {
             end.stage = Some(FailureStage::NeverStarted);
         }
         let command = self.reopened.get(&end.number).copied().unwrap_or(end.number);
@@ -606,6 +611,9 @@ impl Journal {
         }
         if self.saga.pivots.contains_key(&command) && end.commits() {
             self.saga.has_passed_pivot = true;
+        }
+        if is_late {
+            self.late_step_at.get_or_insert(at);
         }
         self.value_bytes += end.value.get().len();
         if end.status.has_failed() {
@@ -653,7 +661,7 @@ impl Journal {
             defects,
             timeout_ms,
         } = progress;
-        self.timeout_ms = self.timeout_ms.or(timeout_ms);
+        self.timeout_ms = timeout_ms.or(self.timeout_ms);
         if concludes {
             self.has_concluded = true;
         } else if !activations.is_empty() {
@@ -847,10 +855,16 @@ impl Journal {
         Ok((json, self.writes - 1))
     }
 
-    /// Adds the workflow's timeout to its first progress.
-    pub(super) fn record_timeout(&mut self, timeout: Option<Duration>, progress: &mut Progress) {
-        if self.timeout_ms.is_none() {
-            self.timeout_ms = Some(timeout.map_or(0, millis));
+    /// Returns true if the recorded timeout is shorter than the `current` one.
+    pub(super) fn must_extend_timeout(&self, current: Option<Duration>) -> bool {
+        self.timeout_ms.is_some_and(|recorded| recorded != self.timeout(current).map_or(0, millis))
+            && !self.is_decided()
+    }
+
+    /// Adds the workflow's timeout to its first progress, and to any progress that extends it.
+    pub(super) fn record_timeout(&mut self, current: Option<Duration>, progress: &mut Progress) {
+        if self.timeout_ms.is_none() || self.must_extend_timeout(current) {
+            self.timeout_ms = Some(self.timeout(current).map_or(0, millis));
             progress.timeout_ms = self.timeout_ms;
         }
     }
@@ -870,9 +884,9 @@ impl Journal {
         if self.is_decided() { None } else { Some(self.started_at.unwrap_or(self.now).plus(self.timeout(timeout)?)) }
     }
 
-    /// Returns the end of the timeout, even if the workflow is already ending.
-    pub(super) fn end_of_timeout(&self, current: Option<Duration>) -> Option<Timestamp> {
-        Some(self.started_at?.plus(self.timeout(current)?))
+    /// Returns the end of the recorded timeout, even if the workflow is already ending.
+    pub(super) fn recorded_deadline(&self) -> Option<Timestamp> {
+        Some(self.started_at?.plus(Duration::from_millis(self.timeout_ms.filter(|&timeout| timeout > 0)?)))
     }
 
     /// Returns true if a cancellation would change nothing any more.

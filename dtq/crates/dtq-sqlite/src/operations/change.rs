@@ -13,37 +13,29 @@ pub(super) fn refusal_of_change(head: &Head, changes: &CheckedChanges, now: Time
     if !Status::BACKLOG.contains(&head.status) {
         return Some(ActionOutcome::InvalidStatus(head.status));
     }
+    let changed = Head { policy: changes.apply_to(head.policy), ..head.clone() };
     // The next claim records the expiry.
-    if head.expired(now) {
+    if changed.expired(now) {
         return Some(ActionOutcome::InvalidStatus(Status::Expired));
     }
 
     let due = changes.due_at(now);
     let used_attempts = head.used_attempts();
-    let (old, new) = (head.policy, changes.apply_to(head.policy));
-    let keeps_less = changes.ttl.is_some_and(|ttl| old.ttl.is_none_or(|old| ttl < old))
-        || new.retention < old.retention
-        || old.dead_letter && !new.dead_letter;
-    // The key of such a task is its expiry, so its due time is lost.
-    let expires_first = matches!(head.status, Status::Delayed | Status::Retrying) && head.due_at() == head.expires_at();
-    let refusal = if head.flags.is_started_workflow() {
+    let concerns_start = changes.priority.is_some() || due.is_some() || changes.max_attempts.is_some();
+    let refusal = if head.flags.is_started_workflow() && concerns_start {
         ChangeRefusal::StartedWorkflow
     } else if head.flags.was_reclaimed() {
         ChangeRefusal::Reclaimed
-    } else if changes.max_attempts.or(changes.max_crashes).is_some() && old.workflow {
+    } else if changes.max_attempts.or(changes.max_crashes).is_some() && head.policy.workflow {
         ChangeRefusal::WorkflowAttempts
     } else if changes.max_attempts.is_some_and(|limit| limit <= used_attempts) {
         ChangeRefusal::NoAttemptLeft
     } else if due.is_some() && head.flags.is_ordered() && !head.flags.merges_calls() {
         ChangeRefusal::Ordered
-    } else if keeps_less {
-        ChangeRefusal::WouldKeepLess
-    } else if new.dead_letter != old.dead_letter && head.flags.is_step() {
+    } else if changed.policy.dead_letter != head.policy.dead_letter && head.flags.is_step() {
         ChangeRefusal::StepDeadLetter
-    } else if new.ttl != old.ttl && expires_first && due.is_none() {
-        ChangeRefusal::NeedsDueTime
     } else if let Some(due) = due
-        && (Head { policy: new, ..head.clone() }).expires_at().is_some_and(|expiry| due >= expiry)
+        && changed.expires_at().is_some_and(|expiry| due >= expiry)
     {
         ChangeRefusal::WouldExpire
     } else {
@@ -55,6 +47,8 @@ pub(super) fn refusal_of_change(head: &Head, changes: &CheckedChanges, now: Time
 pub(super) fn change_task(txn: &mut QueueTxn<'_>, mut head: Head, changes: &CheckedChanges) -> JobResult<()> {
     let priority = changes.priority.unwrap_or(head.priority);
     let policy = changes.apply_to(head.policy);
+    // A task that expires before it is due is indexed by its expiry, which may change.
+    let is_indexed_by_expiry = head.expires_at().is_some_and(|expiry| head.due_at() == Some(expiry));
     let has_new_options = priority != head.priority || policy != head.policy;
     if has_new_options {
         head.priority = priority;
@@ -80,8 +74,17 @@ pub(super) fn change_task(txn: &mut QueueTxn<'_>, mut head: Head, changes: &Chec
         (Some(due), _) if due > txn.now => txn.reschedule(&head, Status::Delayed, due, changes.due.duration()),
         (Some(_), Status::Delayed | Status::Retrying) => promote_task(txn, &head),
         (_, Status::Queued) if has_new_options => txn.make_ready(&head, head.attempt, head.settled, head.started_at),
-        // Its key is its expiry.
-        (_, Status::Waiting) => txn.set_due(&head, Timestamp::NEVER),
+        _ if head.waits_for_group() => {
+            txn.set_due(&head, Timestamp::NEVER)?;
+            // If its time to live had ended when it became the first, it was not made ready then.
+            txn.start_if_first(head.seq)
+        }
+        _ if is_indexed_by_expiry => {
+            let sql = "SELECT started_at + min(wait_ms, ?2) FROM tasks WHERE seq = ?1";
+            let due: Option<i64> =
+                txn.conn.query_one(sql, [head.seq, Timestamp::NEVER.as_millis()], |row| row.get(0))?;
+            txn.set_due(&head, due.map_or(Timestamp::NEVER, Timestamp::from_millis))
+        }
         _ => Ok(()),
     }
 }

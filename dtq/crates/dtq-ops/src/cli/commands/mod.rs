@@ -41,6 +41,9 @@ pub(super) enum SessionCommand {
     /// Queue delayed and retrying tasks before they are due
     RunNow(actions::Selection),
     /// Change the priority, due time or other options of pending tasks
+    ///
+    /// --ttl and --retention only extend: a task that has more keeps it. --dead-letter can only be turned on. Running
+    /// tasks are not changed.
     Change(actions::Change),
     /// Requeue finished tasks; their attempt count restarts at 1
     Requeue(actions::Requeue),

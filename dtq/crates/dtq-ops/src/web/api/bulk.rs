@@ -114,6 +114,7 @@ pub(super) async fn run_now(
 }
 
 /// Changes the priority, due time or other options of the tasks that match a filter and are waiting to run.
+/// `ttl` and `retention` only extend, and `dead_letter` can only be turned on.
 #[utoipa::path(
     post,
     path = "/tasks/change",

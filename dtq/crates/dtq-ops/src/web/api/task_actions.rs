@@ -171,6 +171,7 @@ request_body! {
 }
 
 /// Changes the priority, due time or other options of a task that is waiting to run.
+/// `ttl` and `retention` only extend, and `dead_letter` can only be turned on.
 #[utoipa::path(
     post,
     path = "/tasks/{id}/change",

@@ -229,11 +229,9 @@ pub(crate) fn cite(task: &str, option: &str) -> Option<String> {
     Some(format!("; {} sets its `{option}`", setting.source))
 }
 
-/// Like [`cite`], if a task's configured timeout is the one that has passed. Otherwise the text is empty.
-pub(crate) fn cite_timeout(task: &str, timeout: Duration) -> String {
-    let configured =
-        Config::get().ok().and_then(|config| config.tasks.get(task)).map(|own| own.apply(&TaskDef::new("")));
-    cite(task, "timeout")
-        .filter(|_| configured.is_some_and(|def| def.policy.timeout == Some(timeout)))
-        .unwrap_or_default()
+/// Like [`cite`], if `timeout` is the configured one. Otherwise the text is empty.
+pub(crate) fn cite_timeout(task: &'static str, timeout: Duration) -> String {
+    let is_configured =
+        Config::get().is_ok_and(|config| config.apply(&TaskDef::new(task)).policy.timeout == Some(timeout));
+    cite(task, "timeout").filter(|_| is_configured).unwrap_or_default()
 }

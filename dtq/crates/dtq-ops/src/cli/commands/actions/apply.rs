@@ -152,7 +152,7 @@ impl ActionOptions {
         let has_matches = skipped != BulkReport::default();
         if !has_matches {
             match action {
-                Action::Change(_) => note("no matching tasks need this change"),
+                Action::Change(_) => note("no matching tasks need this change; running tasks cannot be changed"),
                 _ => note("no matching tasks"),
             }
         }
