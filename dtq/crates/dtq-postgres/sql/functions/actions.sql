@@ -93,7 +93,8 @@ BEGIN
             THEN NULL
         WHEN _task.status <> ALL (_action.statuses) THEN outcome(_task.status::text)
         -- The next claim records the expiry.
-        WHEN _action.name IN ('run_now', 'change') AND has_expired(apply_options(_task, _action)) THEN outcome('expired')
+        WHEN _action.name IN ('run_now', 'change') AND has_expired(apply_options(_task, _action)) THEN
+            outcome('expired')
         WHEN _action.name = 'drop_signals' AND (workflow_of(_task.id)).has_unreadable_signals IS NOT TRUE THEN
             outcome('no_unreadable_signals')
         WHEN _action.name IN ('cancel', 'purge_backlog') AND _action.force IS NOT TRUE THEN protection_of(_task)
