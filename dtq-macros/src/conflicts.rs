@@ -38,6 +38,7 @@ pub(crate) fn check(
         }
         check_workflow(function, params, errors);
     }
+    check_inline(function, params, settings, errors);
     check_batch(params, settings, errors);
     check_limits(settings, errors);
     check_order(settings, effects, errors);
@@ -83,6 +84,36 @@ pub(crate) fn check_workflow(function: &Function, params: &[Param], errors: &mut
     }
     if let Some(body) = &function.body {
         determinism::check(body, errors);
+    }
+}
+
+fn check_inline(function: &Function, params: &[Param], settings: &[Entry], errors: &mut Errors) {
+    const NEEDS_QUEUE: &[&str] = &[
+        "queue",
+        "ttl",
+        "concurrency",
+        "rate",
+        "group",
+        "idempotency_key",
+        "unique",
+        "debounce",
+        "batch",
+        "on_failure",
+    ];
+    let Some(inline) = find(settings, "inline") else { return };
+    if function.body.is_none() {
+        errors.at(&inline.key, "the worker of a workflow runs its inline steps, so they need a body: remove `inline`");
+    } else if params::is_workflow(params) {
+        errors.at(
+            &inline.key,
+            "a workflow cannot be an inline step: remove `inline`, or call a helper that takes `flow`",
+        );
+    } else if function.sig.asyncness.is_none() {
+        errors
+            .at(&inline.key, "an inline step must be an `async fn`: remove `inline` from work that blocks its thread");
+    }
+    for entry in find_all(settings, NEEDS_QUEUE) {
+        errors.at(&entry.key, format!("`{}` needs a task in a queue: remove this option, or `inline`", entry.name()));
     }
 }
 

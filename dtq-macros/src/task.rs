@@ -41,6 +41,7 @@ pub(crate) const OPTIONS: &OptionTable = &[
     ("group_rate", "group_rate = \"10/s\""),
     ("ordered fifo sequence sequential on_dead_letter", "ordered"),
     ("idempotency_key key idempotent", "idempotency_key = \"order-{order}\""),
+    ("inline local", "inline"),
     ("batch batch_size", "batch(size = 100, wait = \"1s\")"),
     ("debounce", "debounce(key = \"{user}\", wait = \"10s\")"),
     ("unique dedup deduplicate unique_by unique_key unique_for lock", "unique = \"order-{order}\""),
@@ -136,6 +137,11 @@ impl Task {
             "idempotency_key" | "unique" | "group" | "debounce" => self.key(entry, errors),
             "batch" => self.batch(entry, errors),
             "ordered" => self.ordered(entry, errors),
+            "inline" if matches!(entry.value, Value::Flag) => Some(set(&entry.key, &quote!(true))),
+            "inline" => {
+                errors.at(&entry.key, "write `inline` without a value");
+                None
+            }
             "on_failure" => self.on_failure(entry, errors),
             name if shared::OPTIONS.contains(&name) => shared::assign(entry, &self.private, errors),
             "aliases" => {

@@ -129,6 +129,7 @@ pub use dtq_runtime::registry;
 ///   `true`.
 /// - `on_failure`: the task to enqueue when this one fails permanently or expires. Takes the path of a task whose only
 ///   argument is a [`FailedTask`].
+/// - `inline`: a workflow that awaits the task runs it [itself](Flow#inline-steps), for one write. Takes no value.
 /// - `concurrency`: the concurrency limit across all workers. Takes 1 or more.
 /// - `rate`: the rate limit across all workers (GCRA), per `s`, `m`, `h` or `d`. Takes a rate such as `"100/m"`.
 /// - `burst`: the burst size of the rate limit. Takes 1 or more. Default: the starts allowed in 100 ms, at least 1.

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | identify a task | [`TaskId`], [`QueueName`], [`Priority`] |
 //! | inspect a task | [`Record`], [`Status`], [`Attempt`], [`Failure`], [`Metadata`], [`Timestamp`] |
-//! | follow a running task | [`Progress`], [`LogLine`] |
+//! | follow a running task | [`Progress`], [`LogLine`], [`StepRef`] |
 //! | enqueue a task without its Rust type | [`NewTask`], [`Policy`], [`Delay`] |
 //!
 //! ```
@@ -24,8 +24,8 @@
 pub use dtq_core::types::{
     Actor, Attempt, AuditAction, AuditEntry, Backoff, Delay, ErrorKind, Failure, FailureHandler, Fraction, Idempotency,
     LogLine, MAX_KEY_LEN, Metadata, NameError, NewTask, OnDeadLetter, ParseTaskIdError, Policy, Priority,
-    PriorityError, Progress, QueueName, QueueStats, Record, RequeueInfo, Status, StepKind, TaskId, TaskSummary,
-    Timestamp, Unique, UniqueMode,
+    PriorityError, Progress, QueueName, QueueStats, Record, RequeueInfo, Status, StepKind, StepRef, TaskId,
+    TaskSummary, Timestamp, Unique, UniqueMode,
 };
 
 /// Events: what happened to tasks and workers. The store writes an event in the same transition as the change. See

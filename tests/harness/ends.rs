@@ -13,7 +13,7 @@ impl World {
     /// Reports everything that a running task can report: progress 0.5, `a line`, and the checkpoint `[7]`.
     pub async fn report_everything(&self, of: &Delivery) {
         let progress = Some((Fraction::new(0.5), "half".to_owned()));
-        let lines = vec!["a line".to_owned()];
+        let lines = vec!["a line".into()];
         let checkpoint = Some("[7]".into());
         let report = Report { lease: of.lease.clone(), progress, lines, offset: 0, continues_log: false, checkpoint };
         assert_eq!(self.store().report(vec![report]).await.expect("report"), [true]);

@@ -29,6 +29,7 @@ mod tables;
 mod tasks;
 mod transitions;
 mod worker_fixture;
+pub mod workflow_requests;
 mod world;
 
 pub use checks::*;

@@ -8,11 +8,11 @@ use dtq::admin::{ActionOutcome, ChangeRefusal, TaskChanges, Tasks};
 use dtq::store::Transition;
 use dtq::types::{ErrorKind, Failure, Status, TaskId};
 use dtq::web::Role;
+use dtq_tests::workflow_requests::first_advance;
 use dtq_tests::{ProgramFixture, World, on_all_stores, task};
 use serde_json::{Value, json};
 
 use crate::dashboard::{between, encode, open, send, site};
-use crate::workflow_requests::first_advance;
 
 const MINUTE: Duration = Duration::from_secs(60);
 const HALF_HOUR: Duration = Duration::from_secs(1800);

@@ -19,4 +19,3 @@ mod sample_workflows;
 mod subscribers;
 mod tokio_runtimes;
 mod web;
-mod workflow_requests;

@@ -179,7 +179,7 @@ async fn succeeded_with(w: &World, mut task: TaskBuilder, part: Part) -> TaskId 
     let lease = running.lease.clone();
     let report = Report { lease, progress: None, lines: vec![], offset: 0, continues_log: false, checkpoint: None };
     match part {
-        Part::Log => drop(w.store().report(vec![Report { lines: vec![quarter; 4], ..report }]).await.unwrap()),
+        Part::Log => drop(w.store().report(vec![Report { lines: vec![quarter.into(); 4], ..report }]).await.unwrap()),
         Part::Checkpoint => {
             w.store().report(vec![Report { checkpoint: Some(json.clone().into()), ..report }]).await.unwrap();
         }
@@ -227,7 +227,7 @@ async fn everything_that_a_task_stores_counts(w: &World) {
 
 async fn the_log_of_a_failed_task_counts(w: &World) {
     let running = w.running(task("a").no_dead_letter()).await;
-    let (lease, lines) = (running.lease.clone(), vec!["x".repeat(SIZE as usize / 4); 4]);
+    let (lease, lines) = (running.lease.clone(), vec!["x".repeat(SIZE as usize / 4).into(); 4]);
     let report = Report { lease, progress: None, lines, offset: 0, continues_log: false, checkpoint: None };
     w.store().report(vec![report]).await.unwrap();
     w.fail(&running).await;

@@ -51,7 +51,7 @@ async fn perishes_before_its_time(flow: &Flow) -> Result<(), TaskError> {
 
 #[dtq::task(max_attempts = 1)]
 async fn hangs() {
-    std::future::pending().await
+    std::future::pending::<()>().await;
 }
 
 #[dtq::task]

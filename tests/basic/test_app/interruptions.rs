@@ -267,6 +267,47 @@ async fn a_step_that_is_assumed_to_run_once() {
     is_found(book::enqueue, &["ticket", "seat"], "reserve/after").await;
 }
 
+#[dtq::task(inline)]
+async fn reserve_inline(ctx: &Context, #[state] fake: &Services, is_fixed: bool) {
+    let key = if is_fixed { ctx.task_id().to_string() } else { fastrand::u64(..).to_string() };
+    fake.add_with_key("seat", &key).await;
+}
+
+#[tokio::test]
+async fn an_inline_step_that_is_assumed_to_run_once() {
+    #[dtq::task]
+    async fn book_inline(flow: &Flow, is_fixed: bool) -> Result<(), TaskError> {
+        Ok(flow.run(reserve_inline::enqueue(is_fixed)).await?)
+    }
+    is_found(book_inline::enqueue, &["seat"], "reserve_inline/after").await;
+}
+
+#[tokio::test]
+async fn a_charge_that_stays_when_an_inline_step_fails_or_is_cancelled() {
+    #[dtq::task]
+    async fn charge_and_book(flow: &Flow, refunds: bool) -> Result<(), TaskError> {
+        flow.run(apply::enqueue("charge".into())).await?;
+        if refunds {
+            flow.compensate(apply::enqueue("refund".into()));
+        }
+        Ok(flow.run(reserve_inline::enqueue(true)).await?)
+    }
+    let test = async |t: &TestApp, refunds| {
+        let fake = Services::default();
+        t.state(fake.clone());
+        let handle = charge_and_book::enqueue(refunds).await.unwrap();
+        let report = t.run_to_end().await;
+        let is_booked = handle.result(Duration::ZERO).await.is_ok();
+        let has_reached_step = !report.attempts_of::<reserve_inline>().is_empty();
+        assert!(is_booked || !has_reached_step || fake.count("refund") == 1);
+    };
+    for options in [|| Interruptions::new().fail_steps(), || Interruptions::new().cancel_workflows()] {
+        options().run(async |t| test(t, true).await).await;
+        let message = failure_of(options().run(async |t| test(t, false).await)).await;
+        assert!(message.contains("=reserve_inline/"), "{message}");
+    }
+}
+
 #[dtq::task]
 async fn sell(flow: &Flow, refunds: bool) -> Result<(), TaskError> {
     let charge = flow.run(apply::enqueue("charge".into()));

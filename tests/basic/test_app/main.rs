@@ -3,6 +3,7 @@
 
 mod clock;
 mod config;
+mod inline;
 #[cfg(feature = "standard")]
 mod interruptions;
 mod isolation;

@@ -5,6 +5,7 @@ mod cancel;
 mod deadlines;
 mod deployments;
 mod determinism;
+mod inline;
 mod outages;
 mod requeue;
 mod resumptions;

@@ -1,4 +1,4 @@
-//! The examples `dashboard` and `tenants` in a real browser.
+//! The examples `agent`, `dashboard` and `tenants` in a real browser.
 
 mod workflow;
 
@@ -27,6 +27,12 @@ fn an_operator_resolves_the_incident() {
 fn an_answer_is_streamed_again_after_its_worker_was_killed() {
     let programs = [("TENANTS_EXAMPLE", example("tenants")), ("TENANTS_WORKER", example("tenants-worker"))];
     stdout_of(script("tenants.py").envs(programs));
+}
+
+#[test]
+fn an_agent_repeats_no_finished_call_after_its_worker_was_killed() {
+    let programs = [("AGENT_EXAMPLE", example("agent")), ("AGENT_WORKER", example("agent-worker"))];
+    stdout_of(script("agent.py").envs(programs));
 }
 
 #[test]

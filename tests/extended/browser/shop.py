@@ -81,3 +81,14 @@ def running():
                 yield Shop(process, browser)
         finally:
             process.send_signal(signal.SIGINT)
+
+
+def start(stack, program, folder, log=None):
+    """Starts the example that an environment variable names, until `stack` is closed."""
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("DTQ_")}
+    environment["ADDRESS"] = "127.0.0.1:0"
+    output = {"stdout": log, "stderr": log} if log else {"stdout": subprocess.PIPE}
+    process = subprocess.Popen([os.environ[program]], cwd=folder, env=environment, text=True, **output)
+    stack.callback(process.wait)
+    stack.callback(process.kill)
+    return process

@@ -1,24 +1,13 @@
 """Drives the `tenants` example: two plans, and a worker that is killed in the middle of an answer."""
-import os
 import shutil
-import subprocess
 import tempfile
 from contextlib import ExitStack
 
 from playwright.sync_api import expect
-from shop import chromium
+from shop import chromium, start
 
 WORDS = [f"word{number}" for number in range(50)]
 expect.set_options(timeout=120_000)
-
-
-def start(stack, program, folder):
-    environment = {name: value for name, value in os.environ.items() if not name.startswith("DTQ_")}
-    environment["ADDRESS"] = "127.0.0.1:0"
-    process = subprocess.Popen([os.environ[program]], cwd=folder, env=environment, stdout=subprocess.PIPE, text=True)
-    stack.callback(process.wait)
-    stack.callback(process.kill)
-    return process
 
 
 def ask(page, tenant, kind):

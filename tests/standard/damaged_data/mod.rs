@@ -12,6 +12,7 @@ use std::time::Duration;
 use dtq::prelude::*;
 use dtq::store::{Claim, ClaimKind, ScheduleAction, Settlement, SignalRequest, TaskAction, TaskQuery, Transition};
 use dtq::types::{Delivery, ErrorKind, Status};
+use dtq_tests::workflow_requests::json;
 use dtq_tests::{
     DEFAULT, Damage, LEASE, WorkerFixture, World, cases, claim_request, eventually, every, failure, first_seed,
     on_all_stores, queue, task,
@@ -19,7 +20,6 @@ use dtq_tests::{
 use fastrand::Rng;
 
 use self::scenes::{DELAY, Place, Scene};
-use crate::workflow_requests::json;
 
 /// Returns the seeds. The default ones apply each kind of damage once.
 fn seeds() -> impl Iterator<Item = u64> {

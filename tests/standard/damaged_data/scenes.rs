@@ -5,10 +5,9 @@ use std::time::Duration;
 use dtq::store::{DeclaredLimits, Suspension, Transition};
 use dtq::types::limits::GroupLimits;
 use dtq::types::{Delivery, FailureHandler, NewTask, OnDeadLetter, Status, TaskId, WorkflowStep};
+use dtq_tests::workflow_requests::first_advance;
 use dtq_tests::{TaskBuilder, World, task};
 use fastrand::Rng;
-
-use crate::workflow_requests::first_advance;
 
 pub(super) const DELAY: Duration = Duration::from_secs(60);
 

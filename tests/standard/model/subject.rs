@@ -15,6 +15,7 @@ use dtq::types::{
     Actor, Delay, Delivery, Idempotency, NewTask, QueueName, Record, TaskId, Timestamp, Unique, UniqueMode,
     WorkflowStep,
 };
+use dtq_tests::workflow_requests::{first_advance, json};
 use dtq_tests::{World, failure, queue, task, unknown_id, worker};
 use futures_util::future::{try_join, try_join_all, try_join3};
 use tokio::runtime::Runtime;
@@ -26,7 +27,6 @@ use super::answers::{
 use super::keys::KEEP;
 use super::merging::SUPERSEDED;
 use super::operations::{self, Action, COMMON_ARGUMENTS, ClaimRequest, End, KeyMode, New, QUEUES, Ticks, WORKERS};
-use crate::workflow_requests::{first_advance, json};
 
 /// A store, or another model.
 pub(super) trait Subject {

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use dtq::PostgresOptions;
 use dtq::store::{Settlement, Transition};
-use dtq_tests::{ProgramFixture, SqlSession, World, drains, lasting, task};
+use dtq::{Flow, PostgresOptions, TaskError};
+use dtq_tests::{ProgramFixture, SqlSession, TIMEOUT, WorkerFixture, World, drains, lasting, task};
 
 use super::{KINDS, own_server, url_of};
 
@@ -46,6 +46,43 @@ async fn a_single_task_stays_within_its_calls_buffers_and_wal() {
         }
     }
     assert_eq!(excesses, []);
+}
+
+#[dtq::task(inline)]
+async fn budget_inline_step() {}
+
+#[dtq::task]
+async fn budget_queued_step() {}
+
+#[dtq::task]
+async fn budget_chain(flow: &Flow, is_inline: bool) -> Result<(), TaskError> {
+    for _ in 0..5 {
+        let (inline, queued) = (budget_inline_step::enqueue(), budget_queued_step::enqueue());
+        if is_inline { flow.run(inline) } else { flow.run(queued) }.await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_workflow_of_five_steps_stays_within_its_calls_and_wal() {
+    const WORKFLOWS: u64 = 10;
+    // The number of claims depends on how often the worker finds nothing.
+    const CALLS: &str = "enqueue|history|advance|settle|unfinished_steps|cancel_steps";
+    let (server, admin) = own_server(&SETTINGS);
+    admin.run("CREATE EXTENSION pg_stat_statements");
+    let w = World::postgres().await.through(&url_of(&server, "jobs"), PostgresOptions::default());
+    let fixture = WorkerFixture::new(&w);
+    let worker = fixture.worker().await;
+    for (is_inline, budget) in [(true, (9, 10_000)), (false, (23, 56_000))] {
+        admin.run("SELECT pg_stat_statements_reset()");
+        for _ in 0..WORKFLOWS {
+            budget_chain::enqueue(is_inline).on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap();
+        }
+        let wal = total(&admin, "wal_bytes", &format!("{CALLS}|claim|claim_resumptions"));
+        let used = (total(&admin, "calls", CALLS) / WORKFLOWS, wal / WORKFLOWS);
+        assert!(used.0 <= budget.0 && used.1 <= budget.1, "{used:?} exceeds {budget:?}");
+    }
+    worker.stop().await;
 }
 
 /// A slow machine only makes fewer calls in the same time.

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use dtq::store::{HistoryCursor, SignalRequest};
 use dtq::{Client, PostgresOptions};
+use dtq_tests::workflow_requests::json;
 use dtq_tests::{Fault, Forgotten, ProgramFixture, Proxy, SqlSession, TIMEOUT, World, drains, eventually, task};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use super::{assert_has, own_server, url_of};
-use crate::workflow_requests::json;
 
 /// Enqueues from several producers until the server is gone, which `fault` causes. Returns the ids of the accepted
 /// tasks.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use dtq::store::{Claim, ClaimKind, HistoryCursor, RenewOutcome, Settlement, SignalRequest, Suspension, Transition};
 use dtq::types::limits::LimitChanges;
 use dtq::types::{Delivery, NewTask, OnDeadLetter, Status, WorkflowStep};
+use dtq_tests::workflow_requests::{first_advance, json};
 use dtq_tests::{
     Fault, Program, ProgramFixture, Proxy, Reply, TIMEOUT, TaskBuilder, World, claim_request, drains, eventually, info,
     lasting, promptly, task,
@@ -13,7 +14,6 @@ use futures_util::future::join_all;
 use serde_json::json;
 
 use super::{KINDS, own_server, url_of};
-use crate::workflow_requests::{first_advance, json};
 
 /// Stops a call after it has read and before it writes, and then starts another one. Both continue once that has to
 /// wait, too.

@@ -7,10 +7,10 @@ use dtq::PostgresOptions;
 use dtq::store::postgres::CallCounts;
 use dtq::store::{BATCH, Settlement, Transition};
 use dtq::types::{NewTask, WorkflowStep};
+use dtq_tests::workflow_requests::first_advance;
 use dtq_tests::{World, claim_request, failure, task};
 
 use super::KINDS;
-use crate::workflow_requests::first_advance;
 
 /// Returns a store, and a function that returns the number of its statements since the last time.
 async fn counted() -> (World, impl Fn() -> usize) {

@@ -11,10 +11,9 @@ use dtq::store::{
 use dtq::types::limits::{GroupLimits, Rate};
 use dtq::types::metrics::{AttemptCounts, SeriesSpan};
 use dtq::types::{Delivery, Fraction, NewTask, Status, TaskId, TaskSummary, Timestamp, WorkflowStep};
+use dtq_tests::workflow_requests::{first_advance, json};
 use dtq_tests::{DEFAULT, NIGHTLY, TaskBuilder, World, claim_request, due_run, every, info, queue, task, with, worker};
 use futures_util::future::LocalBoxFuture;
-
-use crate::workflow_requests::{first_advance, json};
 
 /// The name of a step, and a function that returns what it has read.
 type Step = (&'static str, fn(&World) -> LocalBoxFuture<'_, String>);

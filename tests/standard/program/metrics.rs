@@ -10,13 +10,12 @@ use dtq::types::limits::{LimitChanges, Rate};
 use dtq::types::metrics::AttemptCounts;
 use dtq::types::outbox::{Backlog, RelayInfo};
 use dtq::{Client, NewSchedule, Recurrence};
+use dtq_tests::workflow_requests::first_advance;
 use dtq_tests::{
     DEFAULT, Program, ProgramFixture, RedisServer, TIMEOUT, World, claim_request, eventually, http, on_all_stores,
     queue, task, with,
 };
 use serde_json::{Value, json};
-
-use crate::workflow_requests::first_advance;
 
 const ALERTS: &str = include_str!("../../../examples/deploy/alerts.yml");
 const CONFIG: &str = include_str!("../../../examples/deploy/prometheus.yml");

@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use dtq::store::{CancelMode, CancelStepsRequest, Claim, RequeueFrom, TaskAction, TaskQuery, Transition};
 use dtq::types::{Status, TaskId, WorkflowStep};
+use dtq_tests::workflow_requests::first_advance;
 use dtq_tests::{LEASE, World, claim_request, every, failure, queue, task, worker};
-
-use crate::workflow_requests::first_advance;
 
 const TASKS: usize = 60;
 const BYTES: usize = 300_000;

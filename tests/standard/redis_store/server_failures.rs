@@ -10,12 +10,11 @@ use dtq::store::{
 };
 use dtq::types::Status;
 use dtq::{Context, TaskError};
+use dtq_tests::workflow_requests::first_advance;
 use dtq_tests::{
     LEASE, NIGHTLY, Probe, RedisServer, TIMEOUT, WorkerFixture, World, claim_request, commands_sent, due_run,
     eventually, every, failure, promptly, queue, task, worker,
 };
-
-use crate::workflow_requests::first_advance;
 
 const MINUTE: Duration = Duration::from_secs(60);
 

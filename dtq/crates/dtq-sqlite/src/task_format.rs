@@ -806,6 +806,7 @@ pub(crate) const fn transition_code(transition: &Transition) -> i64 {
         Transition::RateLimited { .. } => 10,
         Transition::Postpone { .. } => 11,
         Transition::Dropped { .. } => 12,
+        Transition::Yield => 13,
     }
 }
 

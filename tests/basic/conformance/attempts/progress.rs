@@ -25,7 +25,7 @@ fn progress(of: &Delivery, done: f64, message: &str) -> Report {
 }
 
 fn lines(of: &Delivery, offset: u64, lines: &[&str]) -> Report {
-    Report { lines: lines.iter().map(ToString::to_string).collect(), offset, ..empty(of) }
+    Report { lines: lines.iter().map(|&text| text.into()).collect(), offset, ..empty(of) }
 }
 
 async fn read_after(w: &World, id: &TaskId, after: u64) -> Reported {
@@ -103,8 +103,11 @@ async fn any_text_survives(w: &World) {
 async fn write_numbers(w: &World, of: &Delivery, reports: u64, width: usize) {
     let mut offset = 0;
     for n in 0..reports {
-        let report =
-            Report { lines: (n * 10..n * 10 + 10).map(|n| format!("{n:width$}")).collect(), offset, ..empty(of) };
+        let report = Report {
+            lines: (n * 10..n * 10 + 10).map(|n| format!("{n:width$}").into()).collect(),
+            offset,
+            ..empty(of)
+        };
         offset = report.written();
         send_reports(w, vec![report]).await;
     }

@@ -1,8 +1,9 @@
-//! Workers that release tasks at a shutdown.
+//! Workers that release tasks at a shutdown, and workflows that yield.
 
-use dtq::store::{Claim, RenewOutcome, SettleOutcome, Transition};
-use dtq::types::Status;
+use dtq::store::{Claim, ClaimKind, RenewOutcome, SettleOutcome, Transition};
 use dtq::types::event::EventKind;
+use dtq::types::{Delivery, Status};
+use dtq_tests::workflow_requests::first_advance;
 use dtq_tests::{LEASE, World, claim_request, on_all_stores, task, worker};
 
 async fn a_released_task_is_queued_again_at_once(w: &World) {
@@ -77,7 +78,44 @@ async fn a_reclaimed_task_can_be_released_and_keeps_its_attempt(w: &World) {
     assert_eq!(w.claim_one().await.lease.attempt, 2);
 }
 
+/// Returns the attempt of a workflow that has started.
+async fn started_workflow(w: &World) -> Delivery {
+    let delivery = w.running(task("flow").workflow()).await;
+    assert!(w.store().advance(first_advance(&delivery.lease, Vec::new())).await.unwrap());
+    delivery
+}
+
+async fn resumptions(w: &World) -> Vec<Delivery> {
+    w.claim_with(Claim { kind: ClaimKind::Resumptions, ..claim_request(1) }).await.deliveries
+}
+
+async fn a_workflow_that_yields_waits_behind_the_other_tasks(w: &World) {
+    let workflow = started_workflow(w).await;
+    let other = w.enqueue(task("a")).await;
+    w.settle_to(&workflow, Transition::Yield, Status::Queued).await;
+    assert!(resumptions(w).await.is_empty());
+    assert_eq!(w.claim_one().await.lease.task_id, other);
+    let again = w.claim_one().await;
+    assert_eq!((&again.lease.task_id, again.lease.attempt, again.reclaimed), (&workflow.lease.task_id, 1, false));
+}
+
+async fn a_cancelled_workflow_resumes_whether_it_yields_before_or_after_the_request(w: &World) {
+    for yields_first in [true, false] {
+        let workflow = started_workflow(w).await;
+        if yields_first {
+            w.settle_to(&workflow, Transition::Yield, Status::Queued).await;
+            w.cancel(&workflow.lease.task_id).await;
+        } else {
+            w.cancel(&workflow.lease.task_id).await;
+            w.settle_to(&workflow, Transition::Yield, Status::Queued).await;
+        }
+        assert_eq!(resumptions(w).await[0].lease.task_id, workflow.lease.task_id);
+    }
+}
+
 on_all_stores! {
+    a_workflow_that_yields_waits_behind_the_other_tasks,
+    a_cancelled_workflow_resumes_whether_it_yields_before_or_after_the_request,
     a_released_task_is_queued_again_at_once,
     a_release_is_as_if_it_never_started,
     every_grant_of_one_attempt_has_its_own_token,

@@ -69,7 +69,7 @@ pub use manifest::{
     QueueManifest, Strictest,
 };
 pub use outbox::{OutboxRow, OutboxStore, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, RelayOutcome};
-pub use reports::{LogChunk, Report, ReportQuery, Reported, StoredProgress};
+pub use reports::{LineAuthor, LogChunk, NewLine, Report, ReportQuery, Reported, StoredProgress};
 pub use schedules::{
     DueSchedule, RunOutcome, SCHEDULE_VISIBILITY_TIMEOUT, SCHEDULES_PER_CLAIM, SCHEDULES_PER_PAGE, ScheduleAction,
     ScheduleOutcome, ScheduleQuery, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules, UNDECLARED_RETENTION,

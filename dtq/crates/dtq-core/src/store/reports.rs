@@ -3,10 +3,12 @@
 //! A log is append-only. The lines of each report are stored together as a [`LogChunk`], which the store does not
 //! parse. Positions are byte offsets from the start of the log, and do not change when old lines are deleted.
 
-use bytes::Bytes;
-use serde::Deserialize;
+use std::mem::take;
 
-use crate::types::{Fraction, Lease, LogLine, Progress, TaskId, Timestamp};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::types::{Fraction, Lease, LogLine, Progress, StepRef, TaskId, Timestamp};
 
 /// Progress, log lines and a checkpoint of a running attempt.
 #[derive(Debug, Clone)]
@@ -16,7 +18,7 @@ pub struct Report {
     /// The progress; replaces the previous one.
     pub progress: Option<(Fraction, String)>,
     /// Lines for the task's log.
-    pub lines: Vec<String>,
+    pub lines: Vec<NewLine>,
     /// The [size](LogLine::size_of) of all earlier lines of this lease, including those that the worker has dropped.
     pub offset: u64,
     /// True if the function continues where it stopped, as a workflow does, so that it repeats no lines.
@@ -25,22 +27,53 @@ pub struct Report {
     pub checkpoint: Option<Bytes>,
 }
 
+/// A line in a [`Report`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NewLine {
+    /// The text.
+    pub text: String,
+    /// Set if an inline step has written it.
+    pub author: Option<LineAuthor>,
+}
+
+impl<T: Into<String>> From<T> for NewLine {
+    fn from(text: T) -> Self {
+        Self { text: text.into(), author: None }
+    }
+}
+
+/// What a [`LogLine`] says about the inline step that wrote it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LineAuthor {
+    /// The step.
+    pub step: StepRef,
+    /// Its attempt.
+    pub attempt: u32,
+    /// See [`LogLine::is_first`].
+    pub is_first: bool,
+}
+
+/// The content of a chunk: whether it begins with the task's first line, and the runs of lines with the same author.
+type Content<Author, Text> = (bool, Vec<(Option<Author>, Vec<Text>)>);
+
 impl Report {
     /// Returns the content of the chunk for its lines, if it has any.
     pub fn chunk(&self) -> Option<String> {
-        let is_first = self.offset == 0 && !self.continues_log;
-        if self.lines.is_empty() { None } else { Some(serde_json::json!([is_first, self.lines]).to_string()) }
+        let runs = self.lines.chunk_by(|one, next| one.author == next.author);
+        let runs = runs.map(|run| (run[0].author.as_ref(), run.iter().map(|line| &line.text).collect()));
+        let content: Content<_, _> = (self.offset == 0 && !self.continues_log, runs.collect());
+        if self.lines.is_empty() { None } else { Some(serde_json::json!(content).to_string()) }
     }
 
     /// Returns the total size of the lines written under this lease. The store advances the log by the difference from
     /// the previous report, so sending a report twice adds nothing.
     pub fn written(&self) -> u64 {
-        self.offset.saturating_add(self.lines.iter().map(|text| LogLine::size_of(text)).sum())
+        self.offset.saturating_add(self.lines.iter().map(|line| LogLine::size_of(&line.text)).sum())
     }
 
     /// Returns the size of its lines and its checkpoint in bytes.
     pub fn size(&self) -> usize {
-        self.lines.iter().map(String::len).chain(self.checkpoint.as_ref().map(Bytes::len)).sum()
+        self.lines.iter().map(|line| line.text.len()).chain(self.checkpoint.as_ref().map(Bytes::len)).sum()
     }
 }
 
@@ -101,13 +134,21 @@ impl LogChunk {
     pub fn lines(chunks: impl IntoIterator<Item = Self>) -> Vec<LogLine> {
         let mut lines = Vec::new();
         for Self { position: end, at, attempt, content } in chunks {
-            let (mut is_first, texts): (bool, Vec<String>) = serde_json::from_str(&content).unwrap_or_default();
-            let mut position = end.saturating_sub(texts.iter().map(|text| LogLine::size_of(text)).sum());
+            let (mut is_first, runs): Content<LineAuthor, String> = serde_json::from_str(&content).unwrap_or_default();
+            let size = runs.iter().flat_map(|(_, texts)| texts).map(|text| LogLine::size_of(text)).sum();
+            let (at, mut position) = (Timestamp::from_millis(at), end.saturating_sub(size));
             is_first |= position == 0;
-            for text in texts {
-                position += LogLine::size_of(&text);
-                lines.push(LogLine { at: Timestamp::from_millis(at), attempt, text, is_first, position });
-                is_first = false;
+            for (author, texts) in runs {
+                for text in texts {
+                    position += LogLine::size_of(&text);
+                    let line = LogLine { at, step: None, attempt, text, is_first: take(&mut is_first), position };
+                    lines.push(match author.clone() {
+                        Some(LineAuthor { step, attempt, is_first }) => {
+                            LogLine { step: Some(step), attempt, is_first, ..line }
+                        }
+                        None => line,
+                    });
+                }
             }
         }
         lines

@@ -447,6 +447,9 @@ pub enum Transition {
     },
     /// `running` back to `queued`, with the same attempt number and a new fencing token. Event: `Released`.
     Release,
+    /// Like [`Transition::Release`], for a started workflow that needs a slot for an inline step. It goes to the end of
+    /// its priority, where ordinary claims find it, unless its cancellation was requested.
+    Yield,
 }
 
 impl Transition {
@@ -462,7 +465,8 @@ impl Transition {
             | Self::Suspend(_)
             | Self::Cancelled { .. }
             | Self::Dropped { .. }
-            | Self::Release => None,
+            | Self::Release
+            | Self::Yield => None,
         }
     }
 
@@ -476,7 +480,7 @@ impl Transition {
             Self::Failed { .. } if dead_letter => Status::DeadLettered,
             Self::Failed { .. } => Status::Failed,
             Self::Cancelled { .. } | Self::Dropped { .. } => Status::Cancelled,
-            Self::RateLimited { .. } | Self::Release => Status::Queued,
+            Self::RateLimited { .. } | Self::Release | Self::Yield => Status::Queued,
         }
     }
 }

@@ -65,4 +65,4 @@ pub use subscriber::*;
 pub use summary::TaskSummary;
 pub use timestamp::{Timestamp, millis};
 pub use worker::*;
-pub use workflow::{StepDeadline, StepKind, WorkflowStep};
+pub use workflow::{StepDeadline, StepKind, StepRef, WorkflowStep};

@@ -6,6 +6,7 @@ use serde::{Serialize, Serializer};
 
 use super::buildable;
 use super::timestamp::Timestamp;
+use super::workflow::StepRef;
 
 buildable!(
     /// The progress of a task.
@@ -83,12 +84,18 @@ buildable!(
     pub struct LogLine {
         /// When the store received it. Lines that were sent together have the same time.
         pub at: Timestamp,
-        /// The attempt that wrote it.
+        /// The inline step that wrote it, in the log of a workflow.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub step: Option<StepRef>,
+        /// The attempt of the task or of the inline step that wrote it.
         pub attempt: u32,
         /// The text, truncated to 4 KiB.
         pub text: String,
         /// True for the first line since the function was called. The function can be called again without using an
         /// attempt, such as after a snooze or a deployment. A workflow repeats no lines, so it has only one first line.
+        ///
+        /// Each inline step has its own first lines. If its attempt ends without a result, an empty first line follows.
+        /// So a page stays right if it discards the earlier lines of a [`step`](Self::step) at each first line.
         pub is_first: bool,
         /// The cursor from which a watcher continues after this line. It increases with each line.
         pub position: u64,

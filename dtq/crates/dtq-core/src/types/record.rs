@@ -5,7 +5,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::buildable;
 use super::id::TaskId;
@@ -150,6 +150,13 @@ impl Serialize for ErrorKind {
     }
 }
 
+/// Reads a stored kind, like [`ErrorKind::from_name`].
+impl<'de> Deserialize<'de> for ErrorKind {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer).map(|name| Self::from_name(&name))
+    }
+}
+
 /// Parses user input. Unlike [`ErrorKind::from_name`] it rejects unknown names. Dashes may stand for underscores.
 impl FromStr for ErrorKind {
     type Err = String;
@@ -163,7 +170,7 @@ impl FromStr for ErrorKind {
 }
 
 /// One failure in a task's record.
-#[derive(Clone, Serialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
 pub struct Failure {
     /// The kind.

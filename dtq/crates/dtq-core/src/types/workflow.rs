@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::buildable;
 use super::id::TaskId;
 use super::timestamp::Timestamp;
 
@@ -35,6 +36,19 @@ pub struct WorkflowStep {
     /// claims the task later decides whether it may still start.
     pub deadline: Option<Timestamp>,
 }
+
+buildable!(
+    /// Identifies a step in the updates of a workflow.
+    #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+    #[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+    #[non_exhaustive]
+    pub struct StepRef {
+        /// The id of its task. An inline step has an id too, which is the same in all its attempts, but no record.
+        pub id: TaskId,
+        /// The name of its task.
+        pub task: String,
+    }
+);
 
 /// The [deadline](WorkflowStep::deadline) of a step, and the facts that decide whether it applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

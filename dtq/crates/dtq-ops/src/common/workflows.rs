@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use dtq_core::types::{Record, TaskId};
+use dtq_core::types::{LogLine, Record, TaskId};
 use dtq_runtime::client::Client;
 use dtq_runtime::workflow::{HistoryEvent, HistoryEventState};
 use futures_util::future::join_all;
@@ -57,7 +57,23 @@ pub(crate) fn describe_attempts(task: &Record) -> String {
     text
 }
 
+/// Describes the attempts of an inline step, if any has failed.
+pub(crate) fn describe_inline_attempts(event: &HistoryEvent) -> Option<String> {
+    let last = event.attempts.iter().rfind(|attempt| !attempt.failure.kind.is_cancellation())?;
+    let error = last.failure.message.lines().next().unwrap_or_default();
+    Some(format!("inline; attempt {} failed: {error}", last.number))
+}
+
 /// Returns true if the record of a step says more than its workflow's history.
 pub(crate) fn adds_to_history(task: &Record) -> bool {
     task.attempt > 1 || !task.status.is_terminal()
+}
+
+/// Returns the text of a log line, after the name of the inline step that wrote it.
+pub(crate) fn line_text(line: &LogLine) -> String {
+    match &line.step {
+        Some(step) if line.is_first && line.text.is_empty() => format!("{}: (no result)", step.task),
+        Some(step) => format!("{}: {}", step.task, line.text),
+        None => line.text.clone(),
+    }
 }

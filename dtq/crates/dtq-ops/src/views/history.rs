@@ -1,6 +1,6 @@
 //! The view of a workflow's history.
 
-use dtq_core::types::{RawJson, TaskId, Timestamp};
+use dtq_core::types::{Attempt, RawJson, TaskId, Timestamp};
 use dtq_runtime::workflow::{HistoryEvent, HistoryEventKind, HistoryEventState, StepError, WorkflowHistory};
 use serde::Serialize;
 
@@ -30,11 +30,15 @@ struct HistoryEventView {
     state: HistoryEventState,
     started_at: Timestamp,
     ended_at: Option<Timestamp>,
-    /// The due time of a timer.
+    /// The due time of a timer, or of the next attempt of an inline step.
     due_at: Option<Timestamp>,
     /// The step's task. For a step with several tasks: the first that failed, otherwise an unfinished one, otherwise
     /// the first.
     task_id: Option<TaskId>,
+    /// True for a step that has run inside its workflow. It has no task, and no stored arguments.
+    is_inline: bool,
+    /// The latest attempts of an inline step that did not succeed.
+    attempts: Vec<Attempt>,
     /// The first 160 bytes of the arguments of a call with one task. Only the `operate` role can see them.
     arguments: Option<String>,
     /// What a pending compensation or final step waits for.
@@ -80,6 +84,8 @@ impl HistoryEventView {
             ended_at: event.ended_at,
             due_at: event.due_at,
             task_id: event.task,
+            is_inline: event.is_inline,
+            attempts: event.attempts,
             arguments: event.arguments,
             waits_for: event.waits_for,
             tasks: event.tasks,

@@ -1,6 +1,6 @@
 //! The view of an update from a watched task.
 
-use dtq_core::types::{LogLine, Progress, Status};
+use dtq_core::types::{LogLine, Progress, Status, StepRef};
 use dtq_runtime::client::Update;
 use serde::Serialize;
 
@@ -11,6 +11,7 @@ pub(crate) enum UpdateView<'a> {
     Status { status: Status, attempt: u32 },
     Progress(&'a Progress),
     Log(&'a LogLine),
+    Step(&'a StepRef),
     Skipped,
 }
 
@@ -21,6 +22,7 @@ impl<'a> UpdateView<'a> {
             Update::Status { status, attempt, .. } => Some(Self::Status { status: *status, attempt: *attempt }),
             Update::Progress(progress) => Some(Self::Progress(progress)),
             Update::Log(line) => Some(Self::Log(line)),
+            Update::Step(step) => Some(Self::Step(step)),
             Update::Skipped => Some(Self::Skipped),
             _ => None,
         }

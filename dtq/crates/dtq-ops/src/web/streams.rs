@@ -79,6 +79,7 @@ fn format_update(update: &Update<Arc<Record>>, role: Role) -> Option<String> {
         _ if role == Role::Read => return None,
         UpdateView::Progress(_) => "event: progress".to_owned(),
         UpdateView::Log(line) => format!("event: log\nid: {}", line.position),
+        UpdateView::Step(_) => "event: step".to_owned(),
         UpdateView::Skipped => "event: skipped".to_owned(),
     };
     Some(format!("{head}\ndata: {}\n\n", fields::UPDATE.json(&view, role).ok()?))

@@ -75,7 +75,9 @@ BEGIN
     ELSIF _task.status < 'queued' THEN
         PERFORM resume(_task);
     ELSIF _task.status = 'running' THEN
-        PERFORM save(_task);
+        -- Its worker may be running an inline step.
+        INSERT INTO cancellations (queue, task) VALUES (_task.queue, _task.id);
+        PERFORM save(_task), note_work(_task.queue, 'cancellations');
     ELSIF _is_first_request THEN
         PERFORM make_ready(_task, _event => NULL);
     END IF;

@@ -41,7 +41,10 @@ BEGIN
         RETURN fail(_task, _failure);
     ELSIF _outcome = 'retry' AND later_run(_task) IS NOT NULL THEN
         RETURN supersede_run(add_failure(_task, _failure), later_run(_task));
-    ELSIF _outcome = 'release' THEN
+    ELSIF _outcome = 'yield' AND _task.cancel_reason IS NULL AND NOT _task.is_suspect THEN
+        _task.is_reclaimed := false;
+        RETURN set_status(_task, 'queued', 'released', _level => level_of(_task.priority));
+    ELSIF _outcome IN ('release', 'yield') THEN
         RETURN release_task(_task);
     END IF;
 

@@ -65,6 +65,7 @@ fn settlement_json(settlement: &Settlement) -> Value {
         Transition::Cancelled { reason } => object! { "outcome": "cancelled", "message": cancel_reason(reason) },
         Transition::Dropped { reason } => object! { "outcome": "dropped", "message": cancel_reason(reason) },
         Transition::Release => object! { "outcome": "release" },
+        Transition::Yield => object! { "outcome": "yield" },
         Transition::Suspend(Suspension { until, wakes, writes, waits_for }) => {
             let until = until.filter(|until| *until < Timestamp::NEVER).map(Timestamp::as_millis);
             let suspension =

@@ -151,7 +151,7 @@ local function recover(q, task)
   return 'queued'
 end
 
--- Returns a task to the backlog after a retry, a snooze, a rate limit or a release. Returns its status.
+-- Returns a task to the backlog after a retry, a snooze, a rate limit, a release or a yield. Returns its status.
 local function run_again(q, task, outcome, delay)
   if outcome == 'retry' or outcome == 'snooze' then
     local status = 'delayed'
@@ -169,7 +169,9 @@ local function run_again(q, task, outcome, delay)
     backlog.make_ready(q, task, ready.FRONT, tasks.ready_since(task))
   else
     task.is_reclaimed = task.options.suspect -- A suspect that is released remains a suspect.
-    local priority = task.options.suspect and ready.SUSPECTS or tasks.ready_stream(task)
+    local needs_slot = outcome == 'yield' and not task.record.cancel
+    local priority = task.options.suspect and ready.SUSPECTS or needs_slot and tasks.own_priority(task)
+      or tasks.ready_stream(task)
     backlog.make_ready(q, task, priority, tasks.ready_since(task))
   end
   queue.event(q, 'released', task.id, task.attempt)
@@ -204,8 +206,8 @@ end
 
 -- Ends the attempt of a running task, and returns the new status of the task. The caller sets `task.started` and
 -- `task.worker`.
--- outcome    succeeded, retry, snooze, rate_limited, suspend, release, failed, cancelled, dropped, or lost (the
---            worker is gone)
+-- outcome    succeeded, retry, snooze, rate_limited, suspend, release, yield, failed, cancelled, dropped, or lost
+--            (the worker is gone)
 -- delay      ms, for retry, snooze and rate_limited; for suspend the due time, see `suspend`
 -- kind       the kind of the failure, or empty. A snooze may have a failure, too.
 -- text       the message of the failure, except for these outcomes:

@@ -15,12 +15,16 @@ local REQUEST_RETENTION = 3600000
 
 local cancellation = {}
 
+local function notify_worker(q, task)
+  redis.call('XADD', q.root .. 'cancelled', 'MAXLEN', MAX_REQUESTS, '*', 'id', task.id)
+  redis.call('PEXPIRE', q.root .. 'cancelled', REQUEST_RETENTION)
+end
+
 local function request_of_running(q, task, reason)
   if task.record.cancel then return 'requested_before' end -- The first reason is kept.
   task.record.cancel = reason
   tasks.update(q, task)
-  redis.call('XADD', q.root .. 'cancelled', 'MAXLEN', MAX_REQUESTS, '*', 'id', task.id)
-  redis.call('PEXPIRE', q.root .. 'cancelled', REQUEST_RETENTION)
+  notify_worker(q, task)
   return 'requested'
 end
 
@@ -46,6 +50,7 @@ local function request_of_workflow(q, task, reason, force)
   if task.status == 'running' then
     task.record.interrupted = true
     tasks.update(q, task)
+    notify_worker(q, task) -- It may be running an inline step.
   elseif task.status ~= 'queued' then
     workflows.resume(q, task)
   elseif is_first then

@@ -193,6 +193,7 @@ fn write_transition(command: &mut Cmd, transition: &Transition) {
         Transition::Cancelled { reason } => command.arg("cancelled").arg("").arg("").arg(reason),
         Transition::Dropped { reason } => command.arg("dropped").arg("").arg("").arg(reason),
         Transition::Release => command.arg("release").arg("").arg("").arg(""),
+        Transition::Yield => command.arg("yield").arg("").arg("").arg(""),
     };
 }
 

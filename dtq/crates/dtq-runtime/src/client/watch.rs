@@ -3,15 +3,16 @@
 //! A watcher reads the task's record after each of its events (`completion.rs`), and its reports for as long as it runs
 //! (`report_reader.rs`). It reads only when it is polled, so a slow consumer needs no buffer.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use dtq_core::build;
-use dtq_core::store::{ReportQuery, Reported, StoreError};
-use dtq_core::types::{LogLine, Progress, Record, Status, TaskId};
+use dtq_core::store::{FailureStage, HistoryCursor, HistoryEntry, ReportQuery, Reported, StepEnd, Store, StoreError};
+use dtq_core::types::{LogLine, Progress, Record, Status, StepRef, TaskId};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt};
 use tokio::time::Instant;
@@ -19,6 +20,9 @@ use tokio::time::Instant;
 use super::completion::{MAX_CHECK_INTERVAL, PAUSE, Waiter};
 use super::report_reader::Backlog;
 use super::{Client, ResultError};
+
+/// How often to look for the queued steps of a running workflow. While inline steps run, no event reveals them.
+const STEP_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// News about a task, from [`Handle::watch`](crate::Handle::watch). `T` is the task's result type.
 #[derive(Debug, Clone)]
@@ -34,8 +38,11 @@ pub enum Update<T> {
     },
     /// The latest progress.
     Progress(Progress),
-    /// The next line of the log.
+    /// The next line of the log. That of a workflow includes the lines of its inline steps.
     Log(LogLine),
+    /// The workflow has enqueued a step, which has a log of its own to watch. Each stream announces all steps of the
+    /// current round whose records are kept, even if it continues after a position.
+    Step(StepRef),
     /// Lines may be missing at this point, because the store no longer has them.
     Skipped,
     /// The task's result, or why it has none. This is always the last update.
@@ -83,6 +90,7 @@ impl Watch<Arc<Record>> {
             Update::Status { status, attempt } => Update::Status { status, attempt },
             Update::Progress(progress) => Update::Progress(progress),
             Update::Log(line) => Update::Log(line),
+            Update::Step(step) => Update::Step(step),
             Update::Skipped => Update::Skipped,
             Update::Finished(outcome) => Update::Finished(outcome.and_then(&result_of)),
         };
@@ -115,13 +123,63 @@ struct Watcher {
     /// The updates that the consumer has not taken yet.
     updates: VecDeque<Update<Arc<Record>>>,
     has_ended: bool,
+    steps: Steps,
+}
+
+/// How far the queued steps of a workflow are announced.
+#[derive(Default)]
+struct Steps {
+    /// The steps that have ended before this position are announced.
+    ended: HistoryCursor,
+    unfinished: BTreeSet<(u32, TaskId)>,
+}
+
+impl Steps {
+    /// Returns the steps that are new since the previous call.
+    async fn read(&mut self, store: &dyn Store, workflow: &TaskId) -> Result<Vec<StepRef>, StoreError> {
+        // A step that ends between these two reads is in both replies.
+        let unfinished = BTreeSet::from_iter(store.unfinished_steps(workflow).await?);
+        let history = store.history(workflow, &self.ended).await?;
+        let mut all = unfinished.clone();
+        for (_, entry) in history.entries {
+            // A step that was refused names the task that owns its key.
+            if let HistoryEntry::Step(StepEnd { number, task: Some(id), shared, stage, .. }) = entry
+                && !(shared && stage == Some(FailureStage::NeverStarted))
+            {
+                all.insert((number, id));
+            }
+        }
+
+        let mut steps = Vec::new();
+        // All tasks of a step have the same name.
+        let mut named: Option<(u32, String)> = None;
+        for (number, id) in all.difference(&self.unfinished) {
+            if named.as_ref().is_none_or(|(step, _)| step != number) {
+                named = store.get(id).await?.map(|record| (*number, record.task));
+            }
+            steps.extend(named.clone().map(|(_, task)| build!(StepRef { id: id.clone(), task })));
+        }
+        *self = Self { ended: history.end, unfinished };
+        Ok(steps)
+    }
 }
 
 impl Watcher {
     fn new(client: Client, id: TaskId, position: u64) -> Self {
         let waiter = client.inner.watch.subscribe_to_all(&id);
         let updates = VecDeque::new();
-        Self { client, id, waiter, position, progress: None, record: None, check_at: None, updates, has_ended: false }
+        Self {
+            client,
+            id,
+            waiter,
+            position,
+            progress: None,
+            record: None,
+            check_at: None,
+            updates,
+            has_ended: false,
+            steps: Steps::default(),
+        }
     }
 
     async fn next(mut self) -> Option<(Update<Arc<Record>>, Self)> {
@@ -177,13 +235,18 @@ impl Watcher {
         }
 
         let Record { status, attempt, .. } = *record;
+        if record.policy.workflow {
+            let steps = self.steps.read(&**self.client.store(), &self.id).await?;
+            self.updates.extend(steps.into_iter().map(Update::Step));
+        }
         if status.is_terminal() {
             self.finish(Ok(record.clone()));
         } else if self.record.as_ref().is_none_or(|before| (before.status, before.attempt) != (status, attempt)) {
             self.updates.push_back(Update::Status { status, attempt });
         }
+        let may_enqueue_steps = record.policy.workflow && status == Status::Running;
         self.record = Some(record);
-        self.check_at = Some(Instant::now() + MAX_CHECK_INTERVAL);
+        self.check_at = Some(Instant::now() + if may_enqueue_steps { STEP_CHECK_INTERVAL } else { MAX_CHECK_INTERVAL });
         Ok(())
     }
 

@@ -12,7 +12,7 @@ use crate::secret::{KEY_RING, KeyRing};
 type StoredResult = Option<Bytes>;
 
 pub(crate) struct Completion {
-    /// `None` for a batch or a workflow, which cannot complete in a transaction.
+    /// `None` for a batch, a workflow or an inline step, which cannot complete in a transaction.
     result_type: Option<TypeId>,
     max_result: usize,
     /// The caller may be a thread that the function has started, outside of the attempt's scope.
@@ -32,7 +32,8 @@ impl Completion {
         encode: impl FnOnce() -> Result<StoredResult, String>,
     ) -> Result<StoredResult, String> {
         let expected = self.result_type.ok_or(
-            "a batch or a workflow cannot complete in a transaction; call it in the function of a single task",
+            "a batch, a workflow or an inline step cannot complete in a transaction; call it in the function of a \
+             single, queued task",
         )?;
         if expected != TypeId::of::<R>() {
             return Err(format!(

@@ -2,6 +2,7 @@
 
 pub(crate) mod completion;
 pub(crate) mod current;
+pub(crate) mod inline;
 pub(crate) mod once;
 pub(crate) mod progress;
 pub(crate) mod shared_state;
@@ -14,9 +15,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use completion::Completion;
-use dtq_core::store::Store;
+use dtq_core::store::{Result as StoreResult, Store};
 use dtq_core::types::task_error::{ClassifiedError, IntoTaskError, TaskError};
 use dtq_core::types::{Delivery, Lease, Metadata, Policy, Priority, QueueName, TaskId, Timestamp};
+use inline::InlineAttempt;
 use once::{OnceFuture, OnceResults, OnceStore, OnceValue};
 use progress::{Reporting, SendResult};
 use serde::Serialize;
@@ -75,6 +77,7 @@ struct Inner {
     reporting: Reporting,
     /// `None` in a detached context.
     completion: Option<Completion>,
+    inline: Option<Arc<InlineAttempt>>,
     /// The end of the task's time to live.
     expires: Option<Instant>,
     /// Replaces the number of the attempt when a test repeats it.
@@ -89,6 +92,7 @@ impl fmt::Debug for Context {
 }
 
 impl Context {
+    #[allow(clippy::too_many_arguments, reason = "the worker has one call")]
     pub(crate) fn of(
         task: &'static str,
         delivery: &Delivery,
@@ -97,6 +101,7 @@ impl Context {
         store: OnceStore,
         reporting: Reporting,
         completion: Completion,
+        inline: Option<Arc<InlineAttempt>>,
     ) -> Self {
         // Both times are the store's, so this machine's clock does not matter.
         let time_left = delivery.expires_at.map(|end| end.since(delivery.claimed_at));
@@ -115,6 +120,7 @@ impl Context {
             once: OnceResults { store: Some(store), keys: Mutex::default() },
             reporting,
             completion: Some(completion),
+            inline,
             #[cfg(feature = "test-util")]
             repeated_as: Default::default(),
             expires: time_left.and_then(|time_left| Instant::now().checked_add(time_left)),
@@ -143,6 +149,7 @@ impl Context {
             once: OnceResults { store: None, keys: Mutex::default() },
             reporting: Reporting::new(None, None, Metadata::new()),
             completion: None,
+            inline: None,
             expires: None,
             #[cfg(feature = "test-util")]
             repeated_as: Default::default(),
@@ -155,7 +162,7 @@ impl Context {
         self.inner.task
     }
 
-    /// Returns the task's id.
+    /// Returns the task's id. An inline step has an id of its own, but no record.
     pub fn task_id(&self) -> &TaskId {
         &self.inner.lease.task_id
     }
@@ -231,7 +238,8 @@ impl Context {
     /// A call only writes to memory, so it may be used in a hot loop. The worker sends the last value at most
     /// four times a second, and always before the attempt ends.
     pub fn progress(&self, fraction: f64, message: impl Into<String>) {
-        self.inner.reporting.progress(&self.inner.lease, fraction, message.into());
+        let owner = self.owner();
+        owner.inner.reporting.progress(owner.lease(), fraction, message.into());
     }
 
     /// Adds a line to the task's log, which [`Handle::watch`](crate::Handle::watch) follows.
@@ -242,7 +250,10 @@ impl Context {
         let line = line.into();
         #[cfg(feature = "test-util")]
         crate::hooks::log::add(&line);
-        self.inner.reporting.log(&self.inner.lease, line);
+        match &self.inner.inline {
+            Some(inline) => inline.log(line),
+            None => self.inner.reporting.log(&self.inner.lease, line, None),
+        }
     }
 
     /// Saves a checkpoint, from which the next attempt can continue after a retry or a crash. It replaces the
@@ -267,8 +278,12 @@ impl Context {
     /// ```
     ///
     /// # Errors
-    /// Returns a permanent error if the state cannot be encoded, or is larger than 64 KiB.
+    /// Returns a permanent error if the state cannot be encoded, or is larger than 64 KiB. Returns a retryable error
+    /// in an inline step, which has no record to keep it in.
     pub fn checkpoint<T: Serialize + ?Sized>(&self, state: &T) -> Result<(), ClassifiedError> {
+        if self.inner.inline.is_some() {
+            return Err(TaskError::new("an inline step has no checkpoint: remove `inline`, or split the step").into());
+        }
         self.inner.reporting.checkpoint(&self.inner.lease, state)
     }
 
@@ -290,7 +305,7 @@ impl Context {
     /// # Cancel safety
     /// This method is cancel safe. The worker sends the reports whether or not you wait for them.
     pub async fn flush(&self) -> Result<(), ClassifiedError> {
-        match self.inner.reporting.written().await {
+        match self.owner().inner.reporting.written().await {
             SendResult::Stored => Ok(()),
             SendResult::Lost => {
                 Err(TaskError::new("this attempt lost its lease, so the store no longer accepts its reports").into())
@@ -301,7 +316,7 @@ impl Context {
 
     /// Waits until no report is pending.
     pub(crate) async fn reports_written(&self) {
-        self.inner.reporting.written().await;
+        self.owner().inner.reporting.written().await;
     }
 
     /// Waits until the attempt should stop.
@@ -375,7 +390,8 @@ impl Context {
         E: IntoTaskError + 'a,
         F: Future<Output = Result<T, E>> + Send + 'a,
     {
-        Box::pin(self.inner.once.once(&self.inner.lease, &self.inner.reporting, key.into(), ttl, work))
+        let Inner { once, lease, reporting, .. } = &*self.owner().inner;
+        Box::pin(once.once(lease, reporting, key.into(), ttl, work))
     }
 
     /// Prepares this context for a second call of the function, as the attempt with this number.
@@ -394,6 +410,22 @@ impl Context {
 
     pub(crate) fn completion(&self) -> Option<&Completion> {
         self.inner.completion.as_ref()
+    }
+
+    /// Returns the context whose lease the store knows: that of the workflow if this is an inline step.
+    pub(crate) fn owner(&self) -> &Self {
+        self.inner.inline.as_ref().map_or(self, |inline| &inline.workflow)
+    }
+
+    /// Repeats a store call until the store answers it, or the worker gives way.
+    pub(crate) async fn until_answered<T, F>(&self, operation: &'static str, call: impl Fn() -> F) -> StoreResult<T>
+    where
+        F: Future<Output = StoreResult<T>>,
+    {
+        match &self.inner.once.store {
+            Some(store) => store.until_answered(operation, self.lease(), call).await,
+            None => call().await,
+        }
     }
 
     pub(crate) fn lease(&self) -> &Lease {

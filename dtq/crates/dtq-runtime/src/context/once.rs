@@ -20,6 +20,9 @@ use tokio_util::task::TaskTracker;
 use super::progress::Reporting;
 use crate::secret::decoding::decode_in_handler;
 
+/// The operation that a worker reports if these calls keep failing.
+const OPERATION: &str = "use `ctx.once`";
+
 /// How long a result waits for the attempt's reports. A crash during that time repeats the work.
 const REPORTS_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -78,7 +81,7 @@ pub(crate) struct OnceStore {
 /// A worker that gives way to others if its calls keep failing.
 pub(crate) trait GivesWay: Send + Sync {
     /// Records a call that has been failing on a queue since a time, and returns true if the worker must give way.
-    fn must_give_way(&self, queue: &QueueName, since: Instant, error: &StoreError) -> bool;
+    fn must_give_way(&self, operation: &'static str, queue: &QueueName, since: Instant, error: &StoreError) -> bool;
 }
 
 /// The results of `once`, as one attempt sees them.
@@ -145,7 +148,7 @@ impl OnceResults {
             return returned;
         };
         let end = EndOnceRequest { lease, key, run, done };
-        let ended = once_store.until_answered(&end.lease, || once_store.store.end_once(end.clone())).await;
+        let ended = once_store.until_answered(OPERATION, &end.lease, || once_store.store.end_once(end.clone())).await;
         // The error of the work is returned even if the lease is lost.
         let value = returned?;
         let is_stored = ended.map_err(TaskError::new)?;
@@ -158,7 +161,7 @@ async fn begin(once_store: &OnceStore, request: &BeginOnceRequest) -> Result<Opt
     let OnceStore { store, key_waiters, .. } = once_store;
     let mut tries = 0;
     loop {
-        let state = once_store.until_answered(&request.lease, || store.begin_once(request.clone())).await;
+        let state = once_store.until_answered(OPERATION, &request.lease, || store.begin_once(request.clone())).await;
         match state.map_err(TaskError::new)? {
             OnceState::Begun => return Ok(None),
             OnceState::Done(result) => return Ok(Some(result)),
@@ -173,7 +176,12 @@ impl OnceStore {
     /// Repeats a store call until the store applies or rejects it, or the worker gives way. A finished result must not
     /// be lost because the store is unreachable or needs an operator. The attempt's timeout and cancellation also end
     /// the retries.
-    async fn until_answered<T, F>(&self, lease: &Lease, mut call: impl FnMut() -> F) -> StoreResult<T>
+    pub(super) async fn until_answered<T, F>(
+        &self,
+        operation: &'static str,
+        lease: &Lease,
+        mut call: impl FnMut() -> F,
+    ) -> StoreResult<T>
     where
         F: Future<Output = StoreResult<T>>,
     {
@@ -184,7 +192,11 @@ impl OnceStore {
                 reply => return reply,
             };
             let since = *failing_since.get_or_insert_with(Instant::now);
-            if self.worker.upgrade().is_some_and(|worker| worker.must_give_way(lease.task_id.queue(), since, &error)) {
+            if self
+                .worker
+                .upgrade()
+                .is_some_and(|worker| worker.must_give_way(operation, lease.task_id.queue(), since, &error))
+            {
                 return Err(error);
             }
             tracing::debug!(%error, "running task could not reach the store; retrying");

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
 use dtq_core::internal::{codec, lock};
-use dtq_core::store::Report;
+use dtq_core::store::{LineAuthor, NewLine, Report};
 use dtq_core::types::task_error::{ClassifiedError, TaskError};
 use dtq_core::types::{Fraction, Lease, LogLine, Metadata, Progress, QueueName, cut};
 use serde::Serialize;
@@ -87,7 +87,7 @@ struct Sent {
 #[derive(Debug, Default)]
 struct State {
     progress: Option<(Fraction, String)>,
-    lines: VecDeque<String>,
+    lines: VecDeque<NewLine>,
     /// The size of all lines before `lines`.
     offset: u64,
     /// The size of all lines.
@@ -174,16 +174,16 @@ impl Reporting {
         self.update(lease, |state| state.progress = Some(progress));
     }
 
-    pub(crate) fn log(&self, lease: &Lease, text: String) {
+    pub(crate) fn log(&self, lease: &Lease, text: String, author: Option<LineAuthor>) {
         let text = cut(text, LogLine::MAX_TEXT);
         self.update(lease, |state| {
             state.written += LogLine::size_of(&text);
-            state.lines.push_back(text);
+            state.lines.push_back(NewLine { text, author });
             // The store need not keep more than this.
             while state.written - state.offset > LogLine::KEPT_BYTES
                 && let Some(oldest) = state.lines.pop_front()
             {
-                state.offset += LogLine::size_of(&oldest);
+                state.offset += LogLine::size_of(&oldest.text);
             }
         });
     }
@@ -293,17 +293,17 @@ mod tests {
         let lease = lease();
         for n in 0..1000 {
             reporting.progress(&lease, f64::from(n) / 1000.0, format!("step {n}"));
-            reporting.log(&lease, format!("{n:992}"));
+            reporting.log(&lease, format!("{n:992}"), None);
         }
         let attempts = pending_reports.take_all().await;
         assert_eq!(attempts.len(), 1);
         let (report, revision) = attempts[0].take();
         assert_eq!(report.progress.unwrap(), (Fraction::new(0.999), "step 999".into()));
         assert_eq!((report.offset, report.lines.len(), revision), (744 << 10, 256, 2000));
-        assert_eq!(report.lines[0].trim(), "744");
-        reporting.log(&lease, "one more".into());
+        assert_eq!(report.lines[0].text.trim(), "744");
+        reporting.log(&lease, "one more".into(), None);
         let (report, _) = pending_reports.take_all().await[0].take();
-        assert_eq!((report.offset, report.lines), (1000 << 10, vec!["one more".to_owned()]));
+        assert_eq!((report.offset, report.lines), (1000 << 10, vec!["one more".into()]));
     }
 
     #[tokio::test]

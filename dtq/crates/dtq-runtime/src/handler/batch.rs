@@ -10,7 +10,7 @@ use crate::task::outcome::AttemptOutcome;
 
 /// Runs an attempt of each task in the call.
 pub(crate) fn run<T: Implementation>(call: ExecutionCall) -> HandlerFuture {
-    let ExecutionCall { ctx, payload, others, thread } = call;
+    let ExecutionCall { ctx, payload, others, thread, .. } = call;
     let handler = Box::pin(async move {
         // The arguments are moved into the function before the first await.
         let (undecodable, running) = {

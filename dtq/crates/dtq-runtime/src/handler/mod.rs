@@ -2,15 +2,18 @@
 //! generic over the task, so it is kept small.
 
 pub(crate) mod batch;
+pub(crate) mod inline;
 pub mod panics;
 pub(crate) mod threads;
 
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use dtq_core::internal::decode_errors::without_values;
 use dtq_core::types::{ErrorKind, Failure};
+use inline::InlineHost;
 use threads::Thread;
 
 use crate::context::Context;
@@ -31,6 +34,8 @@ pub struct ExecutionCall {
     pub(crate) others: Vec<Bytes>,
     /// The thread for a plain function.
     pub(crate) thread: Thread,
+    /// Set for a workflow.
+    pub(crate) host: Option<Arc<dyn InlineHost>>,
 }
 
 /// A running handler.

@@ -96,12 +96,13 @@ impl Next {
     /// Returns a copy, to run the rest of the attempt a second time.
     #[cfg(feature = "test-util")]
     pub(crate) fn again(&self) -> Self {
-        let ExecutionCall { ctx, payload, others, thread } = &self.call;
+        let ExecutionCall { ctx, payload, others, thread, host } = &self.call;
         let call = ExecutionCall {
             ctx: ctx.clone(),
             payload: payload.clone(),
             others: others.clone(),
             thread: thread.another(),
+            host: host.clone(),
         };
         Self { middleware: self.middleware.clone(), call, ..*self }
     }

@@ -195,6 +195,8 @@ pub struct TaskDef {
     pub missed: MissedRunPolicy,
     /// What happens when the task of the previous run is not finished.
     pub overlap: OverlapPolicy,
+    /// True if a workflow that awaits the task runs it [inline](crate::Flow#inline-steps).
+    pub inline: bool,
     /// True for a plain function, which runs on a thread of its own.
     pub blocking: bool,
     /// True for a [workflow](crate::Flow).
@@ -275,6 +277,7 @@ impl TaskDef {
             every: None,
             missed: MissedRunPolicy::Once,
             overlap: OverlapPolicy::Allow,
+            inline: false,
             blocking: false,
             workflow: false,
             is_declaration: false,

@@ -1,7 +1,7 @@
 //! Options that many tasks share: policies and declared queues.
 
 use dtq_core::types::const_text::is_same_text;
-use dtq_core::types::{DeclaredQueueLimits, GroupLimits, OnDeadLetter, Policy, Rate, declared_queue_limits};
+use dtq_core::types::{DeclaredQueueLimits, GroupLimits, OnDeadLetter, Policy, QueueName, Rate, declared_queue_limits};
 
 use super::definition::TaskDef;
 
@@ -126,6 +126,8 @@ pub(super) const fn limits_attempts(def: &TaskDef) -> bool {
 pub const fn constant_conflict(def: &TaskDef) -> Option<&'static str> {
     if def.workflow && limits_attempts(def) {
         Some("a workflow cannot use a `policy` with `max_attempts` or `max_crashes`: move `policy` to its steps")
+    } else if def.inline && (def.policy.ttl.is_some() || !is_same_text(def.queue, QueueName::DEFAULT)) {
+        Some("an inline step waits in no queue, so it cannot use a `policy` with `queue` or `ttl`")
     } else if matches!(def.ordered, Some(OnDeadLetter::Hold)) && !def.policy.dead_letter {
         Some("only a dead letter can hold an ordered group: write `dead_letter = true`")
     } else {

@@ -186,7 +186,11 @@ impl TestApp {
             // The wait is short, because handlers may wait for tasks that they enqueued, or for the cancellation of
             // their own task.
             for (settlement, reply) in ok(worker.settle(POLL_INTERVAL).await, caller) {
-                running.remove(&settlement.delivery.lease);
+                if running.remove(&settlement.delivery.lease).is_none() {
+                    // It is an inline step, which no claim has delivered.
+                    self.check_state(&settlement.delivery, &states, caller);
+                    self.call_log().record_delivery(&settlement.delivery);
+                }
                 report.ran.push(AttemptReport::of(settlement, reply));
             }
         }

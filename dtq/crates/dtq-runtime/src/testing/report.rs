@@ -62,7 +62,7 @@ impl AttemptReport {
             Transition::Cancelled { reason } | Transition::Dropped { reason } => {
                 failure = Some(Failure::new(ErrorKind::Cancelled, reason));
             }
-            Transition::Release | Transition::Suspend(_) => {}
+            Transition::Release | Transition::Yield | Transition::Suspend(_) => {}
         }
         Self {
             id: delivery.lease.task_id,

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 use std::io;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -82,7 +82,8 @@ impl ManualWorker {
         // The caller settles explicitly, so a finished task keeps its capacity until then.
         let capacity = Capacity::new(worker.slots.free.clone(), 0);
         // Batches do not wait, so each has the tasks that were claimed together.
-        let executor = Executor::new(worker, sender, Duration::ZERO);
+        let mut executor = Executor::new(worker, sender, Duration::ZERO);
+        executor.inline_attempts = Some(Arc::default());
         Ok(Self {
             executor,
             finished,
@@ -149,7 +150,8 @@ impl ManualWorker {
         self.executor.start(delivery, permits, None);
     }
 
-    /// Waits up to `longest` for a finished attempt, and settles all that have finished.
+    /// Waits up to `longest` for a finished attempt, and settles all that have finished. The attempts of
+    /// inline steps come first.
     pub(crate) async fn settle(&mut self, longest: Duration) -> Result<Vec<(Settlement, SettleOutcome)>> {
         let mut batch = Vec::new();
         // Only the wait may time out. Received attempts must be settled.
@@ -160,7 +162,9 @@ impl ManualWorker {
             self.worker().leases.remove(&one.settlement.delivery.lease);
             (one.settlement, answer)
         });
-        Ok(settled.collect())
+        let inline = self.executor.inline_attempts.iter().flat_map(|attempts| std::mem::take(&mut *lock(attempts)));
+        let inline = inline.map(|step| (SettleOutcome::Applied(step.transition.status(false)), step));
+        Ok(inline.map(|(outcome, step)| (step, outcome)).chain(settled).collect())
     }
 
     /// Renews all leases, and cancels the handlers of cancelled and lost tasks.

@@ -3,6 +3,8 @@
 //! An `Execution` does no I/O. It runs on another thread, and collects new activations and tasks to enqueue. This
 //! file makes the store calls before and after that. A worker can crash between any two of them, so their order
 //! matters: see `Attempt::store_progress`.
+//!
+//! While inline steps run, the attempt repeats this: see `Attempt::drive`.
 
 use std::collections::{BTreeSet, HashMap};
 use std::mem::take;
@@ -13,19 +15,22 @@ use bytes::Bytes;
 use dtq_core::internal::times;
 use dtq_core::store::{
     AdvanceRequest, CancelMode, CancelStepsRequest, History, HistoryCursor, HistoryEntry, Milestone, Replacement,
-    Store, StoreError, Suspension,
+    Store, StoreError, Suspension, Transition,
 };
 use dtq_core::types::{ErrorKind, Failure, Lease, NewTask, Record, Timestamp};
+use tokio::time::Instant;
 
 use super::errors::Stop;
 use super::execution::{Execution, KeyedCall, Next};
 use super::function::{EntryPoint, Program};
-use super::journal::{Entry, Journal, Number, Progress, Requeue};
+use super::inline::InlineSteps;
+use super::journal::{CommandTasks, Entry, Journal, Number, Progress, Requeue};
 use super::runtime::Runtime;
 use super::saga::Ending;
 use super::{deadline, descendants, requeue};
 use crate::client::Client;
 use crate::context::Context;
+use crate::handler::inline::InlineCall;
 use crate::handler::{self, ExecutionCall, HandlerFuture};
 use crate::task::config;
 use crate::task::implementation::Implementation;
@@ -44,6 +49,14 @@ const QUICK_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The delays of the later retries double from one second up to this.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(600);
 
+/// How often an attempt with running inline steps reads the history, while anything else can resume the function.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const MIN_PAUSE: Duration = Duration::from_millis(10);
+/// How long an attempt starts inline steps without asking the store whether it still may.
+const MAX_UNCHECKED: Duration = Duration::from_secs(1);
+/// The operation that a worker reports if the calls for running inline steps keep failing.
+const RECORD_STEPS: &str = "record inline steps";
+
 /// [`handler::mismatch`] for one task.
 type ArgumentCheck = fn(&[u8]) -> Option<AttemptOutcome>;
 
@@ -57,12 +70,12 @@ pub(crate) fn run<T: Implementation>(call: ExecutionCall) -> HandlerFuture {
 
 /// Not generic over the task, so that it is compiled once.
 fn start(
-    ExecutionCall { ctx, payload, .. }: ExecutionCall,
+    ExecutionCall { ctx, payload, host, .. }: ExecutionCall,
     entry_point: EntryPoint,
     check_arguments: ArgumentCheck,
 ) -> HandlerFuture {
     Box::pin(async move {
-        let (Some(store), Some(runtime)) = (ctx.store(), ctx.state::<Runtime>()) else {
+        let (Some(store), Some(runtime), Some(host)) = (ctx.store(), ctx.state::<Runtime>(), host) else {
             return retry(ErrorKind::Error, "a workflow needs a worker or a `TestApp`".to_owned(), None);
         };
         let program = Program {
@@ -73,7 +86,8 @@ fn start(
             metadata: ctx.metadata().clone(),
             activation_count: Arc::default(),
         };
-        Attempt { ctx: &ctx, store: &*store, runtime, program, check_arguments }.outcome().await
+        let inline = InlineSteps::new(ctx.clone(), host);
+        Attempt { ctx: &ctx, store: &*store, runtime, program, check_arguments, inline }.outcome().await
     })
 }
 
@@ -92,6 +106,8 @@ enum Abort {
     /// The store refused a write, so the next attempt must read the history again. See
     /// [`StepStore::advance`](dtq_core::store::StepStore::advance).
     Refused,
+    /// Something has happened while inline steps ran that only a new attempt can handle, such as the deadline.
+    Restart,
 }
 
 impl From<Stop> for Abort {
@@ -112,11 +128,19 @@ struct Attempt<'a> {
     runtime: &'a Runtime,
     program: Program,
     check_arguments: ArgumentCheck,
+    inline: InlineSteps,
 }
 
 impl Attempt<'_> {
-    async fn outcome(&self) -> AttemptOutcome {
-        let outcome = match self.run().await {
+    async fn outcome(&mut self) -> AttemptOutcome {
+        let mut outcome = self.run().await;
+        if outcome.is_err()
+            && self.inline.has_begun
+            && let Err(unsaved) = self.save_inline_steps().await
+        {
+            outcome = Err(unsaved);
+        }
+        let outcome = match outcome {
             Err(Abort::Stop(Stop::Blocked(reason) | Stop::InvalidCallInReplay(reason))) => self.blocked(reason).await,
             Err(Abort::Stop(Stop::Failed(reason))) => self.abort(reason).await,
             other => other,
@@ -127,20 +151,20 @@ impl Attempt<'_> {
             }
             Abort::Stop(Stop::Failed(reason)) => AttemptOutcome::Failed(Failure::new(ErrorKind::Permanent, reason)),
             Abort::Store(error) => retry(ErrorKind::Error, error.to_string(), None),
-            Abort::Refused => AttemptOutcome::Snooze(Duration::ZERO),
+            Abort::Refused | Abort::Restart => AttemptOutcome::Snooze(Duration::ZERO),
         })
     }
 
-    async fn run(&self) -> Result<AttemptOutcome, Abort> {
+    async fn run(&mut self) -> Result<AttemptOutcome, Abort> {
         if let Some((execution, next)) = self.resume_cached().await? {
-            return self.store_progress(execution, next).await;
+            return self.drive(execution, next).await;
         }
 
         let history = self.read_history().await?;
         if let Some(reason) = forced_cancellation(&history) {
             return self.end_by_force(reason).await;
         }
-        self.check_crashes().await?;
+        self.check_crashes(&history).await?;
 
         let mut journal = Journal::new(history)?;
         if journal.requeue.is_some() {
@@ -154,14 +178,14 @@ impl Attempt<'_> {
                 && let Ok((execution, next)) = self.execute_from_start(journal.clone()).await
                 && execution.has_returned()
             {
-                return self.store_progress(execution, next).await;
+                return self.drive(execution, next).await;
             }
             self.write(&mut journal, &Entry::TimeOut(reason), None).await?;
             journal = Journal::new(self.read_history().await?)?;
         }
 
         let (execution, next) = self.execute_from_start(journal).await?;
-        self.store_progress(execution, next).await
+        self.drive(execution, next).await
     }
 
     /// Continues the cached execution. Returns `None` if there is none, or if only a full replay can continue the
@@ -172,11 +196,10 @@ impl Attempt<'_> {
             return Ok(None);
         }
         let history = self.store.history(&self.program.id, &execution.journal.cursor).await?;
-        let is_current = execution.journal.catch_up(history);
-        let is_forced = execution.journal.cancellation.as_ref().is_some_and(|request| request.force);
-        if !is_current || is_forced || self.passed_deadline(&execution.journal).is_some() {
+        if !self.continues_with(&mut execution.journal, history) {
             return Ok(None);
         }
+        self.inline.recover(&mut execution).await;
         // If the cached execution cannot continue, a full replay decides what happens.
         Ok(self.execute(execution).await.ok())
     }
@@ -204,7 +227,19 @@ impl Attempt<'_> {
     }
 
     async fn read_history(&self) -> Result<History, StoreError> {
-        self.store.history(&self.program.id, &HistoryCursor::default()).await
+        self.read_after(&HistoryCursor::default()).await
+    }
+
+    async fn read_after(&self, cursor: &HistoryCursor) -> Result<History, StoreError> {
+        self.call_store(|| self.store.history(&self.program.id, cursor)).await
+    }
+
+    /// Once inline steps have begun, a call outlasts an outage, because their work would otherwise be repeated.
+    async fn call_store<T, F>(&self, call: impl Fn() -> F) -> Result<T, StoreError>
+    where
+        F: Future<Output = Result<T, StoreError>>,
+    {
+        if self.inline.has_begun { self.ctx.until_answered(RECORD_STEPS, call).await } else { call().await }
     }
 
     async fn end_by_force(&self, reason: String) -> Result<AttemptOutcome, Abort> {
@@ -213,7 +248,9 @@ impl Attempt<'_> {
     }
 
     async fn execute_from_start(&self, journal: Journal) -> Result<(Box<Execution>, Next), Abort> {
-        self.execute(Box::new(Execution::new(self.program.clone(), journal))).await
+        let mut execution = Box::new(Execution::new(self.program.clone(), journal));
+        self.inline.recover(&mut execution).await;
+        self.execute(execution).await
     }
 
     /// Runs the function on a workflow thread until it waits or ends, and verifies the replay if necessary.
@@ -224,6 +261,7 @@ impl Attempt<'_> {
             self.runtime.run(&program, move || execution.run().map(|next| (execution, next))).await?;
         if execution.needs_verification(self.runtime.is_check()) {
             let journal = Journal::new(self.read_history().await?)?;
+            let journal = execution.with_unwritten_events(journal);
             self.runtime
                 .run(execution.program(), move || Execution::verify(&program, &journal, Execution::run))
                 .await?;
@@ -231,13 +269,17 @@ impl Attempt<'_> {
         Ok((execution, next))
     }
 
-    /// Fails the workflow if its last [`MAX_CRASHES`] attempts have all lost their workers.
-    async fn check_crashes(&self) -> Result<(), Abort> {
+    /// Fails the workflow if its last [`MAX_CRASHES`] attempts have all lost their workers, and none has made
+    /// progress. An inline step counts its own crashes.
+    async fn check_crashes(&self, history: &History) -> Result<(), Abort> {
         if self.ctx.attempt() <= MAX_CRASHES {
             return Ok(());
         }
         let attempts = self.store.get(&self.program.id).await?.map(|record| record.attempts).unwrap_or_default();
+        let written_at =
+            history.entries.iter().rfind(|(_, entry)| matches!(entry, HistoryEntry::Worker(_))).map(|(at, _)| *at);
         let crashes = attempts.iter().rev().take_while(|attempt| attempt.failure.kind == ErrorKind::WorkerLost);
+        let crashes = crashes.filter(|attempt| Some(attempt.started_at) >= written_at);
         if crashes.count() < MAX_CRASHES as usize {
             return Ok(());
         }
@@ -260,14 +302,133 @@ impl Attempt<'_> {
         self.write(&mut journal, &entry, None).await
     }
 
-    /// Stores the new activations of an execution, cancels and enqueues steps, and returns how the attempt ends.
-    async fn store_progress(&self, mut execution: Box<Execution>, mut next: Next) -> Result<AttemptOutcome, Abort> {
-        while let Some((command, reason)) = self.prepare_calls(&mut execution).await? {
-            execution.reject(command, reason)?;
-            // The workflow resumes at once, to continue with its cleanups.
-            next = Next::Wait { until: Some(execution.journal.now), waits_for: String::new() };
-        }
+    /// Stores the progress of an execution, and continues it for as long as inline steps run. Returns how the attempt
+    /// ends.
+    async fn drive(&mut self, mut execution: Box<Execution>, mut next: Next) -> Result<AttemptOutcome, Abort> {
+        let (mut is_permitted, mut checked_at) = (true, Instant::now());
+        loop {
+            while let Some((command, reason)) = self.prepare_calls(&mut execution).await? {
+                execution.reject(command, reason)?;
+                // The workflow resumes at once, to continue with its cleanups.
+                next = Next::Wait { until: Some(execution.journal.now), waits_for: String::new() };
+            }
+            let may_start = is_permitted && self.may_start_inline(&execution.journal);
+            let calls = if may_start { self.inline.prepare(&mut execution).await? } else { Vec::new() };
+            let stored = self.store_progress(&mut execution, &next).await;
+            self.start_inline(calls, stored.is_ok(), &execution.journal);
+            stored?;
 
+            let Next::Wait { until: timer, .. } = next else { return self.finish(execution, next, may_start).await };
+            let journal = &execution.journal;
+            // Only a read can fire such a timer, and that costs less than a suspension.
+            let has_due_timer = journal.is_stale && timer.is_some_and(|timer| timer <= journal.now);
+            if self.inline.is_idle() && !has_due_timer {
+                return self.finish(execution, next, may_start).await;
+            }
+
+            let must_read = self.wait_for_event(&mut execution, timer).await;
+            if is_permitted && self.inline.has_outcomes() && checked_at.elapsed() >= MAX_UNCHECKED {
+                checked_at = Instant::now();
+                // A cancelled workflow runs even in a paused queue.
+                is_permitted = self.inline.host.may_start().await || execution.journal.cancellation.is_some();
+            }
+            self.catch_up(&mut execution, must_read).await?;
+            (execution, next) = self.execute(execution).await?;
+        }
+    }
+
+    /// Returns false if further inline steps are left to the next attempt.
+    fn may_start_inline(&self, journal: &Journal) -> bool {
+        // In a test, each step is followed by a replay, which finds code that is not deterministic.
+        let must_replay = self.runtime.is_check() && self.inline.has_begun && self.inline.is_idle();
+        !must_replay && !self.inline.host.is_stopping() && !self.is_past_step_deadline(journal)
+    }
+
+    /// Returns true if the deadline for steps has passed since the history was read. The next attempt then decides.
+    fn is_past_step_deadline(&self, journal: &Journal) -> bool {
+        let now = if self.runtime.is_check() { journal.now } else { journal.estimate_now() };
+        self.step_deadline(journal).is_some_and(|deadline| deadline <= now)
+    }
+
+    /// Starts inline steps if their start is stored, unless that has taken until after the deadline.
+    fn start_inline(&mut self, calls: Vec<InlineCall>, is_stored: bool, journal: &Journal) {
+        if is_stored {
+            self.inline.confirm();
+        }
+        if is_stored && !self.is_past_step_deadline(journal) {
+            self.inline.start(calls);
+        } else {
+            self.inline.withdraw(calls);
+        }
+    }
+
+    /// Waits until an inline step has ended, or something else may need the attempt. Returns true if the history must
+    /// be read before the function continues.
+    async fn wait_for_event(&mut self, execution: &mut Execution, timer: Option<Timestamp>) -> bool {
+        let journal = &execution.journal;
+        let is_cancelled = self.ctx.is_cancelled();
+        let expects_entries =
+            execution.mailbox.awaits_signal() || journal.tasks.values().any(CommandTasks::is_in_store);
+        // A step that is due but has not started is waiting for a slot.
+        let (overdue, retries): (Vec<_>, _) =
+            execution.waiting_inline().map(|(.., due)| due).partition(|due| *due <= journal.now);
+        let polls = expects_entries || is_cancelled || !overdue.is_empty() || self.runtime.is_check();
+
+        let times = retries.into_iter().chain(timer).chain(journal.deadline(self.ctx.policy().timeout));
+        let pauses = times.map(|time| time.since(journal.estimate_now())).chain(polls.then_some(POLL_INTERVAL));
+        // A time that has passed only by the estimate must not cause a busy loop.
+        let least = if journal.is_stale { Duration::ZERO } else { MIN_PAUSE };
+        let pause = pauses.min().unwrap_or(Duration::MAX).max(least);
+        tokio::select! {
+            biased;
+            // A backoff counts from the store's time.
+            () = self.inline.wait() => expects_entries || !self.inline.has_only_results() || self.runtime.is_check(),
+            () = self.ctx.cancelled(), if !is_cancelled => true,
+            () = tokio::time::sleep(pause) => true,
+        }
+    }
+
+    /// Brings the journal up to date, and adds the outcomes of inline steps.
+    async fn catch_up(&mut self, execution: &mut Execution, must_read: bool) -> Result<(), Abort> {
+        let journal = &mut execution.journal;
+        let is_cancelled = self.ctx.is_cancelled();
+        if must_read || is_cancelled || journal.age() >= MAX_UNCHECKED || self.is_past_step_deadline(journal) {
+            let history = self.read_after(&journal.cursor).await?;
+            // If nobody has cancelled the workflow, the worker has lost its lease.
+            if !self.continues_with(journal, history) || is_cancelled && journal.cancellation.is_none() {
+                return Err(Abort::Restart);
+            }
+        } else {
+            journal.now = journal.estimate_now();
+            journal.is_stale = true;
+        }
+        for entry in self.inline.take_ended(execution.journal.now).await {
+            execution.record_inline(entry);
+        }
+        Ok(())
+    }
+
+    /// Adds new entries to the journal of an execution. Returns false if only a full replay can continue.
+    fn continues_with(&self, journal: &mut Journal, history: History) -> bool {
+        let is_current = journal.catch_up(history);
+        let is_forced = journal.cancellation.as_ref().is_some_and(|request| request.force);
+        is_current && !is_forced && self.passed_deadline(journal).is_none()
+    }
+
+    /// Stops the inline steps of an attempt that ends early, and stores their outcomes, so that none is repeated.
+    async fn save_inline_steps(&mut self) -> Result<(), Abort> {
+        self.inline.interrupt().await;
+        let mut journal = Journal::new(self.read_history().await?)?;
+        let progress = Progress { inline: self.inline.unstored(&journal).await, ..Progress::default() };
+        if progress.is_empty() {
+            return Ok(());
+        }
+        let request = self.request(&mut journal, &Entry::Progress(progress))?;
+        self.advance(AdvanceRequest { unless_cancelled: false, ..request }).await
+    }
+
+    /// Stores the new activations of an execution, and cancels and enqueues steps.
+    async fn store_progress(&mut self, execution: &mut Execution, next: &Next) -> Result<(), Abort> {
         // The activations are stored before a step is cancelled, so that a race stays decided. New steps start after
         // that.
         let mut progress = execution.take_progress();
@@ -275,8 +436,9 @@ impl Attempt<'_> {
         let mut must_write = false;
         if !to_cancel.is_empty() {
             if !progress.is_empty() {
-                self.write_progress(&mut execution, take(&mut progress), Vec::new()).await?;
+                self.write_progress(execution, take(&mut progress), Vec::new()).await?;
             }
+            self.inline.cancel(&to_cancel);
             self.cancel_open_steps(&execution.journal, to_cancel).await?;
             // A failover can lose the cancellations. The store compares the number of writes when it suspends the
             // workflow, so one more write after the cancellations makes that loss visible.
@@ -288,28 +450,44 @@ impl Attempt<'_> {
         if execution.milestone.is_some() || execution.journal.must_extend_timeout(self.ctx.policy().timeout) {
             must_write = true;
         }
-        self.write_batches(&mut execution, progress, must_write).await?;
+        self.write_batches(execution, progress, must_write).await?;
         for line in execution.take_lines() {
             self.ctx.log(line);
         }
         if let Some((fraction, message)) = execution.take_report() {
             self.ctx.progress(fraction, message);
         }
-        self.finish(execution, next).await
+        Ok(())
     }
 
-    /// Suspends, continues or ends a workflow whose progress is stored.
-    async fn finish(&self, mut execution: Box<Execution>, next: Next) -> Result<AttemptOutcome, Abort> {
+    /// Suspends, continues or ends a workflow whose progress is stored. `has_tried_inline` is true if a due inline step
+    /// can only have lacked a slot.
+    async fn finish(
+        &self,
+        mut execution: Box<Execution>,
+        next: Next,
+        has_tried_inline: bool,
+    ) -> Result<AttemptOutcome, Abort> {
         match next {
             Next::Wait { until, waits_for } => {
-                let Journal { wakes, writes, .. } = execution.journal;
+                let Journal { now, wakes, writes, .. } = execution.journal;
                 let deadline = execution.journal.deadline(self.ctx.policy().timeout);
-                let until = [until, deadline, self.next_offer(&execution.journal)].into_iter().flatten().min();
+                let inline = execution.waiting_inline().map(|(.., due)| due).min();
+                let lacks_slot = has_tried_inline && inline.is_some_and(|due| due <= now);
+                let inline = inline.map(|due| due.max(execution.journal.read_time()));
+                let until = [until, deadline, inline, self.next_offer(&execution.journal)].into_iter().flatten().min();
                 self.runtime.put(execution);
-                Ok(AttemptOutcome::Suspend(Suspended(Suspension { until, wakes, writes, waits_for })))
+                Ok(suspend(if lacks_slot {
+                    Transition::Yield
+                } else {
+                    Transition::Suspend(Suspension { until, wakes, writes, waits_for })
+                }))
             }
             Next::Continue(payload) => self.continue_as_new(&mut execution.journal, payload).await,
             Next::End(outcome) => {
+                if !execution.journal.tasks.values().any(CommandTasks::is_in_store) {
+                    self.inline.host.leave_no_steps();
+                }
                 // A dead letter keeps its signals for the requeue.
                 if outcome.failure().is_none() {
                     self.report_unread_signals(&execution.journal);
@@ -531,7 +709,7 @@ impl Attempt<'_> {
     }
 
     async fn advance(&self, request: AdvanceRequest) -> Result<(), Abort> {
-        if self.store.advance(request).await? { Ok(()) } else { Err(Abort::Refused) }
+        if self.call_store(|| self.store.advance(request.clone())).await? { Ok(()) } else { Err(Abort::Refused) }
     }
 
     async fn cancel_open_steps(&self, journal: &Journal, steps: BTreeSet<Number>) -> Result<(), StoreError> {
@@ -544,7 +722,8 @@ impl Attempt<'_> {
     async fn cancel_steps(&self, numbers: Option<Vec<Number>>, mode: CancelMode) -> Result<(), StoreError> {
         let lease = self.ctx.lease().clone();
         let reason = format!("its workflow {} no longer needs it", lease.task_id);
-        self.store.cancel_steps(CancelStepsRequest { lease, numbers, reason, mode }).await
+        let request = CancelStepsRequest { lease, numbers, reason, mode };
+        self.call_store(|| self.store.cancel_steps(request.clone())).await
     }
 
     fn report_unread_signals(&self, journal: &Journal) {
@@ -577,7 +756,11 @@ fn keyed_detached_names(tasks: &[NewTask]) -> HashMap<Number, String> {
 }
 
 fn resume_at_once(&Journal { now, wakes, writes, .. }: &Journal) -> AttemptOutcome {
-    AttemptOutcome::Suspend(Suspended(Suspension { until: Some(now), wakes, writes, waits_for: String::new() }))
+    suspend(Transition::Suspend(Suspension { until: Some(now), wakes, writes, waits_for: String::new() }))
+}
+
+fn suspend(transition: Transition) -> AttemptOutcome {
+    AttemptOutcome::Suspend(Suspended(Box::new(transition)))
 }
 
 /// Returns the time until the next attempt of a blocked workflow.

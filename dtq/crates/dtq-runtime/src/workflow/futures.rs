@@ -12,7 +12,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use dtq_core::internal::codec;
-use dtq_core::types::{NewTask, Timestamp, UniqueMode};
+use dtq_core::types::{Delay, NewTask, QueueName, Timestamp, UniqueMode};
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
@@ -38,6 +38,8 @@ pub(super) struct Issued {
     pub(super) tasks: Vec<NewTask>,
     /// True if the tasks may be workflows.
     pub(super) calls_workflow: bool,
+    /// True for an awaited step whose task has the `inline` option.
+    pub(super) is_inline: bool,
     /// The cleanup that the command declares.
     pub(super) cleanup: Option<CleanupCalls>,
 }
@@ -45,7 +47,15 @@ pub(super) struct Issued {
 impl Issued {
     #[track_caller]
     pub(super) fn new(command: Command) -> Self {
-        Self { id: 0, command, source: Location::caller(), tasks: Vec::new(), calls_workflow: false, cleanup: None }
+        Self {
+            id: 0,
+            command,
+            source: Location::caller(),
+            tasks: Vec::new(),
+            calls_workflow: false,
+            is_inline: false,
+            cleanup: None,
+        }
     }
 
     #[track_caller]
@@ -56,9 +66,20 @@ impl Issued {
 
     /// Returns why a new command is invalid. A step must not start if its compensation could not.
     pub(super) fn check(&self, now: Timestamp) -> Result<(), Stop> {
+        if let Some(feature) = self.queued_feature().filter(|_| self.is_inline) {
+            return Err(Stop::Blocked(format!(
+                "{} ({}) is inline, but {feature} needs a task in a queue: remove that, or the task's `inline` option",
+                self.command,
+                self.source_line()
+            )));
+        }
         let cleanup = self.cleanup_tasks();
         cleanup.iter().try_for_each(check_cleanup).map_err(Stop::Failed)?;
-        self.tasks.iter().try_for_each(|task| check_task(task, self.command.is_step())).map_err(Stop::Failed)?;
+        let limits = self.limits();
+        self.tasks
+            .iter()
+            .try_for_each(|task| check_task(task, self.command.is_step(), &limits))
+            .map_err(Stop::Failed)?;
         // The time to live of a cleanup begins only when it is enqueued.
         let too_late = self.tasks.iter().find(|task| task.expires_before_start(now));
         let timing = match too_late {
@@ -70,6 +91,32 @@ impl Issued {
             EnqueueError::InvalidConfig(reason) => Stop::Blocked(reason),
             error => Stop::Failed(error.to_string()),
         })
+    }
+
+    /// Returns true if its tasks run inline. A step that was recorded before its task got the option may not be able to.
+    pub(super) fn runs_inline(&self) -> bool {
+        self.is_inline && self.queued_feature().is_none()
+    }
+
+    /// Returns a feature of the call that only a queued step can have.
+    fn queued_feature(&self) -> Option<&'static str> {
+        let task = self.tasks.first()?;
+        let own = task.own_options.unwrap_or_default();
+        let features = [
+            (self.command.role().is_some(), "a compensation or a pivot"),
+            (task.queue.as_str() != QueueName::DEFAULT, "`.queue(..)`"),
+            (task.delay != Delay::None, "a delay"),
+            (task.has_keys(), "a key"),
+            (task.group.is_some(), "`.group(..)`"),
+            (own.priority, "`.priority(..)`"),
+            (own.ttl, "`.ttl(..)`"),
+            (own.retention, "`.retention(..)`"),
+        ];
+        features.into_iter().find_map(|(is_used, feature)| is_used.then_some(feature))
+    }
+
+    fn limits(&self) -> ClientLimits {
+        ClientLimits::default().max_payload(max_payload(self.runs_inline()))
     }
 
     /// Returns the tasks of the cleanup that it declares, if they are known by now.
@@ -85,9 +132,9 @@ impl Issued {
 
     /// Returns the tasks to enqueue, or the reason why the call is invalid.
     pub(super) fn into_tasks(mut self) -> Result<Vec<NewTask>, String> {
-        let is_step = self.command.is_step();
+        let (is_step, limits) = (self.command.is_step(), self.limits());
         for task in &mut self.tasks {
-            check_task(task, is_step)?;
+            check_task(task, is_step, &limits)?;
             if is_step {
                 // A failed step returns its error to the workflow instead of becoming a dead letter.
                 task.policy.dead_letter = false;
@@ -106,8 +153,13 @@ impl Issued {
     }
 }
 
-fn check_task(task: &NewTask, is_step: bool) -> Result<(), String> {
-    ClientLimits::default().check_storable(task).map_err(|error| error.to_string())?;
+/// Returns the limit on the arguments of a call, in bytes. Those of an inline step are not stored.
+pub(super) fn max_payload(is_inline: bool) -> usize {
+    if is_inline { usize::MAX } else { ClientLimits::default().max_payload }
+}
+
+fn check_task(task: &NewTask, is_step: bool, limits: &ClientLimits) -> Result<(), String> {
+    limits.check_storable(task).map_err(|error| error.to_string())?;
     if is_step && task.policy.dead_letter && task.own_options.is_some_and(|own| own.dead_letter) {
         return Err(format!(
             "the step `{}` cannot become a dead letter, because its workflow receives its error: remove \
@@ -134,7 +186,7 @@ pub(super) fn check_cleanup(task: &NewTask) -> Result<(), String> {
         ));
     }
     let is_step = true;
-    check_task(task, is_step)
+    check_task(task, is_step, &ClientLimits::default())
 }
 
 /// What the execution offers to a future.

@@ -5,7 +5,7 @@ use std::fmt::Display;
 
 use dtq_core::store::{HistoryCursor, StoreError};
 use dtq_core::types::stored_secrets::redacted_text;
-use dtq_core::types::{Status, TaskId, Timestamp};
+use dtq_core::types::{Attempt, Status, TaskId, Timestamp};
 use serde::Serialize;
 
 use super::commands::{Command, Invocation, Role};
@@ -52,13 +52,17 @@ pub struct HistoryEvent {
     pub started_at: Timestamp,
     /// When it ended.
     pub ended_at: Option<Timestamp>,
-    /// The due time of a timer.
+    /// The due time of a timer, or of the next attempt of an inline step.
     pub due_at: Option<Timestamp>,
     /// The task of a step. For a step with many tasks, this is the first that failed, or else an unfinished one, or
     /// else the first.
     pub task: Option<TaskId>,
     /// All known tasks of a step: first the unsuccessful ones, then the unfinished ones, then the others.
     pub task_ids: Vec<TaskId>,
+    /// True for a step that has started [inline](crate::Flow#inline-steps). It has no task, and no stored arguments.
+    pub is_inline: bool,
+    /// The attempts of an inline step that did not succeed, at most the latest 20.
+    pub attempts: Vec<Attempt>,
     /// The first 160 bytes of the arguments of a call with one task, as JSON without secrets.
     pub arguments: Option<String>,
     /// What a pending compensation or final step waits for once it is due, such as `the step book_hotel`.
@@ -173,6 +177,8 @@ impl HistoryEvent {
             due_at: None,
             task: None,
             task_ids: Vec::new(),
+            is_inline: false,
+            attempts: Vec::new(),
             arguments: None,
             waits_for: None,
             tasks: 0,
@@ -215,6 +221,8 @@ impl HistoryEvent {
             due_at: self.due_at,
             task: self.task,
             task_ids: self.task_ids,
+            is_inline: self.is_inline,
+            attempts: self.attempts,
             waits_for: self.waits_for,
             tasks: self.tasks,
             ended: self.ended,
@@ -502,6 +510,11 @@ impl<'a> Events<'a> {
         let unfinished = self.unfinished.get(&tasks.store_number).into_iter().flatten();
         event.task_ids = ended(false).chain(unfinished).chain(ended(true)).cloned().collect();
         event.task = event.task_ids.first().cloned();
+        event.is_inline = !tasks.inline.is_empty();
+        let mut attempts = Vec::from_iter(tasks.inline.values().flat_map(|attempts| &attempts.failures));
+        attempts.sort_by_key(|attempt| attempt.ended_at);
+        event.attempts = attempts.drain(attempts.len().saturating_sub(Attempt::MAX_KEPT)..).cloned().collect();
+        event.due_at = tasks.inline.values().map(|attempts| attempts.due).filter(|due| *due > self.journal.now).min();
 
         if tasks.is_complete() {
             let state = match event.error.as_ref().map(|error| error.status) {

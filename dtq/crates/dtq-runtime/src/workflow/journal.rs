@@ -17,11 +17,13 @@ use dtq_core::store::{FailureStage, History, HistoryCursor, HistoryEntry, PRUNED
 use dtq_core::types::{Delay, NewTask, Status, TaskId, Timestamp, cut, millis, stored_secrets};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
+use tokio::time::Instant;
 
 use super::commands::Command;
 use super::deadline::{REASON, REASON_IF_NEVER_STARTED};
 use super::errors::{StepError, Stop};
 use super::futures::Issued;
+use super::inline::events::{InlineAttempts, InlineEntry, Key};
 use super::saga::{Cleanup, CleanupRun, Ending, Saga};
 use crate::secret::{Secret, decoding};
 
@@ -84,6 +86,8 @@ pub(super) struct Progress {
     /// The commands that have enqueued tasks, each with its total number of enqueued parts.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) enqueued: Vec<(Number, u32)>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) inline: Vec<InlineEntry>,
     /// Signals that the function could not decode or decrypt. They stay unread, because another version may be able to.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) unreadable: Vec<Position>,
@@ -114,6 +118,7 @@ impl Progress {
         let Self {
             activations,
             enqueued,
+            inline,
             unreadable,
             dropped_signals,
             concludes,
@@ -125,6 +130,7 @@ impl Progress {
         } = self;
         activations.is_empty()
             && enqueued.is_empty()
+            && inline.is_empty()
             && unreadable.is_empty()
             && dropped_signals.is_none()
             && !concludes
@@ -183,7 +189,7 @@ pub(super) struct Recorded {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) secrets: Option<Box<RawValue>>,
     /// The beginning of the arguments of its only task, without secrets. It is for people, and outlasts the task's
-    /// record.
+    /// record. An inline step has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) arguments: Option<String>,
     /// The task of the cleanup that it declares.
@@ -222,7 +228,7 @@ impl Recorded {
             extension: 0,
             secrets,
             arguments: task
-                .filter(|_| issued.tasks.len() == 1)
+                .filter(|_| issued.tasks.len() == 1 && !issued.is_inline)
                 .map(|task| cut(stored_secrets::redacted_text(&task.payload), MAX_ARGUMENTS)),
             cleanup: issued.cleanup.as_ref().map(|calls| calls.task_name().to_owned()),
             calls_workflow: issued.calls_workflow,
@@ -280,6 +286,12 @@ pub(super) struct CommandTasks {
     /// The parts below this one are enqueued.
     pub(super) enqueued: u32,
     pub(super) ends: BTreeMap<u32, StepEnd>,
+    /// The name of the task.
+    pub(super) task: String,
+    /// The parts that have started inline. They do not count as enqueued.
+    pub(super) inline: BTreeMap<u32, InlineAttempts>,
+    /// Those of them whose latest attempt has not ended.
+    pub(super) running_inline: BTreeSet<u32>,
     /// Where the history has the latest end.
     pub(super) last_end_position: Position,
     pub(super) last_end_at: Timestamp,
@@ -294,14 +306,15 @@ pub(super) struct CommandTasks {
 }
 
 impl CommandTasks {
-    /// Returns true if a task was ever enqueued.
+    /// Returns true if a task was ever enqueued or started inline.
     pub(super) fn was_enqueued(&self) -> bool {
-        self.enqueued > 0 || !self.ends.is_empty() || !self.previous.is_empty()
+        let has_started_inline = !self.inline.is_empty() || !self.started_before.is_empty();
+        self.enqueued > 0 || !self.ends.is_empty() || !self.previous.is_empty() || has_started_inline
     }
 
     /// Returns true if the task of a part was enqueued, unless it has ended before any worker claimed it.
     pub(super) fn may_have_started(&self, part: u32) -> bool {
-        if self.started_before.contains(&part) {
+        if self.started_before.contains(&part) || self.inline.contains_key(&part) {
             return true;
         }
         match self.ends.get(&part) {
@@ -341,7 +354,7 @@ impl CommandTasks {
     }
 
     pub(super) fn are_enqueued(&self) -> bool {
-        self.enqueued >= self.count
+        self.enqueued >= self.count || self.is_complete()
     }
 
     pub(super) fn is_complete(&self) -> bool {
@@ -352,8 +365,12 @@ impl CommandTasks {
         self.is_complete() && self.ends.values().all(|end| end.status == Status::Succeeded)
     }
 
-    /// Returns true if the store has unfinished tasks of this step.
     pub(super) fn is_running(&self) -> bool {
+        self.is_in_store() || !self.running_inline.is_empty()
+    }
+
+    /// Returns true if the store has unfinished tasks of this step.
+    pub(super) fn is_in_store(&self) -> bool {
         self.ends.range(..self.enqueued).count() < self.enqueued as usize
     }
 
@@ -385,6 +402,8 @@ impl CommandTasks {
                 self.previous.insert(part, task);
             }
         }
+        self.inline.clear();
+        self.running_inline.clear();
         self.store_number = number;
         self.enqueued = 0;
     }
@@ -443,8 +462,12 @@ pub(super) enum Requeue {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Journal {
     pub(super) cursor: HistoryCursor,
-    /// The store's time at the latest read.
+    /// The store's time at the latest read, unless the journal [is stale](Self::is_stale).
     pub(super) now: Timestamp,
+    /// The time of the latest read by both clocks.
+    read_at: Option<(Timestamp, Instant)>,
+    /// True if an inline step has run since the latest read. `now` is then an estimate, on which no timer may fire.
+    pub(super) is_stale: bool,
     /// [`History::writes`] at the latest read, plus this journal's writes since.
     pub(super) writes: u64,
     /// [`History::wakes`] at the latest read.
@@ -532,6 +555,7 @@ impl Journal {
         let start = history.start();
         let History { entries, end, now, writes, wakes, signals } = history;
         for (position, (at, entry)) in (start..).zip(entries) {
+            self.cursor.position = position;
             let HistoryEntry::Worker(json) = entry else {
                 self.apply_message(position, at, entry);
                 continue;
@@ -554,10 +578,54 @@ impl Journal {
 
         self.cursor = end;
         self.now = now;
+        self.read_at = Some((now, Instant::now()));
+        self.is_stale = false;
         self.writes = writes;
         self.wakes = wakes;
         self.signal_count = signals;
         Ok(true)
+    }
+
+    /// Returns how long ago the history was read.
+    pub(super) fn age(&self) -> Duration {
+        self.read_at.map_or(Duration::ZERO, |(_, instant)| instant.elapsed())
+    }
+
+    /// Returns the store's time at the latest read plus the time since, which is never ahead of the store's clock.
+    pub(super) fn estimate_now(&self) -> Timestamp {
+        let whole_millis = Duration::from_millis(u64::try_from(self.age().as_millis()).unwrap_or(u64::MAX));
+        self.read_time().plus(whole_millis)
+    }
+
+    pub(super) fn read_time(&self) -> Timestamp {
+        self.read_at.map_or(self.now, |(at, _)| at)
+    }
+
+    /// Returns the command of a step that the store knows by this number, unless the step is from before a requeue.
+    pub(super) fn command_of(&self, store_number: Number) -> Option<Number> {
+        let command = self.reopened.get(&store_number).copied().unwrap_or(store_number);
+        self.tasks.get(&command).filter(|tasks| tasks.store_number == store_number).map(|_| command)
+    }
+
+    pub(super) fn inline_attempts(&self, (store_number, part): Key) -> Option<&InlineAttempts> {
+        self.tasks.get(&self.command_of(store_number)?)?.inline.get(&part)
+    }
+
+    pub(super) fn apply_inline(&mut self, entry: InlineEntry) {
+        let ((store_number, part), at) = (entry.step, Timestamp::from_millis(entry.at));
+        let Some(tasks) = self.command_of(store_number).and_then(|command| self.tasks.get_mut(&command)) else {
+            return;
+        };
+        let attempts = tasks.inline.entry(part).or_default();
+        let end = attempts.apply(entry);
+        if attempts.running_since.is_some() {
+            tasks.running_inline.insert(part);
+        } else {
+            tasks.running_inline.remove(&part);
+        }
+        if let Some(end) = end {
+            self.apply_step_end(self.cursor.position, at, end);
+        }
     }
 
     fn apply_message(&mut self, position: Position, at: Timestamp, entry: HistoryEntry) {
@@ -603,12 +671,8 @@ impl Journal {
         if reason == REASON_IF_NEVER_STARTED {
             end.stage = Some(FailureStage::NeverStarted);
         }
-        let command = self.reopened.get(&end.number).copied().unwrap_or(end.number);
+        let Some(command) = self.command_of(end.number) else { return };
         let Some(tasks) = self.tasks.get_mut(&command) else { return };
-        if tasks.store_number != end.number {
-            // The task is from before the requeue.
-            return;
-        }
         if self.saga.pivots.contains_key(&command) && end.commits() {
             self.saga.has_passed_pivot = true;
         }
@@ -652,6 +716,7 @@ impl Journal {
         let Progress {
             activations,
             enqueued,
+            inline,
             unreadable,
             dropped_signals,
             concludes,
@@ -686,6 +751,7 @@ impl Journal {
             let Some(tasks) = self.tasks.get_mut(&number) else { continue };
             tasks.enqueued = count;
         }
+        inline.into_iter().for_each(|entry| self.apply_inline(entry));
         self.unreadable.extend(unreadable);
         if let Some(dropped) = dropped_signals {
             self.drop_request = None;
@@ -740,6 +806,9 @@ impl Journal {
             count: invocation.count(),
             enqueued: 0,
             ends: BTreeMap::new(),
+            task: invocation.task.clone(),
+            inline: BTreeMap::new(),
+            running_inline: BTreeSet::new(),
             last_end_position: 0,
             last_end_at: Timestamp::default(),
             previous: HashMap::new(),

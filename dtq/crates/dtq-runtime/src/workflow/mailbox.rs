@@ -149,7 +149,18 @@ impl Mailbox {
 
     /// Returns the first awaited timer, if it is due.
     fn due_timer(&self, journal: &Journal) -> Option<(Timestamp, Number)> {
-        self.timers.first().copied().filter(|&(due, _)| due <= journal.now)
+        // A timer of zero length may have started at an estimated time.
+        let is_due = |&(due, command): &(Timestamp, Number)| due <= journal.now || self.has_zero_length(command);
+        self.timers.first().copied().filter(|timer| !journal.is_stale && is_due(timer))
+    }
+
+    fn has_zero_length(&self, timer: Number) -> bool {
+        let timer = self.get(timer).and_then(|open| open.recorded.command.timer());
+        timer.is_some_and(|timer| timer.length() == Length::Millis(0))
+    }
+
+    pub(super) fn awaits_signal(&self) -> bool {
+        !self.signal_waits.is_empty()
     }
 
     /// Returns true if a result from this time wins against all due timers.
@@ -159,8 +170,7 @@ impl Mailbox {
             return at < due;
         }
         // A timer of zero length loses against what has already arrived, even within the same millisecond.
-        let timer = self.get(command).and_then(|open| open.recorded.command.timer());
-        timer.is_some_and(|timer| timer.length() == Length::Millis(0))
+        self.has_zero_length(command)
     }
 
     /// Returns the first awaited step that has succeeded.

@@ -17,6 +17,7 @@
 //! | `step.rs`, `saga.rs` | how a function declares compensations and pivots, and which of them apply |
 //! | `mailbox.rs` | which result the function receives next |
 //! | `determinism.rs` | `select!`, and the check that a replay takes no branch by chance |
+//! | `inline/` | the steps that an attempt runs itself |
 //! | `requeue.rs`, `requeue_check.rs` | what a requeue takes back, and when it is refused |
 //! | `descendants.rs` | searches the histories of child workflows |
 //! | `runtime.rs` | the threads and the cached executions of a worker |
@@ -35,6 +36,7 @@ mod export;
 pub(crate) mod function;
 mod futures;
 mod history;
+mod inline;
 mod journal;
 mod mailbox;
 mod requeue;
@@ -116,6 +118,14 @@ use crate::task::definition::{StepTask, Task, TaskDef};
 /// panics or awaits a future that `flow` did not return, the workflow is *blocked*: nothing is lost, and workers retry
 /// it until you deploy code that matches. Use [`Flow::patched`] to change a workflow that has running instances.
 ///
+/// # Inline steps
+/// If a step's task has the `inline` option, the workflow's worker runs it without a trip through a queue. That costs
+/// one write, for the result: its arguments are not stored. It uses a slot, and keeps its retries, its timeout, its
+/// state and the middleware. Its log lines and its progress become those of the workflow.
+///
+/// An inline step cannot have a compensation, be a pivot, or have a queue, a delay, a key, a group or a limit. Such a
+/// call blocks the workflow. Where no workflow awaits the task, it is enqueued like any other.
+///
 /// # Failures
 /// Steps are retried individually, so options such as `max_attempts` belong on the steps. A workflow that
 /// returns an error becomes a dead letter, and a [requeue](crate::Client::requeue) continues it from the failure. To
@@ -163,7 +173,7 @@ impl Flow {
     where
         T::Output: DeserializeOwned,
     {
-        Step(self.step(call.def(), self.tasks(&call), None, futures::step))
+        Step(self.step(call.def(), self.step_tasks(call.def(), &call), None, futures::step))
     }
 
     /// Runs many tasks in parallel as one step (fan-out), and returns their results in order once all have finished.
@@ -176,7 +186,8 @@ impl Flow {
         T::Output: DeserializeOwned,
     {
         let parts = u32::try_from(calls.len()).unwrap_or(u32::MAX);
-        Steps { future: self.step(calls.def(), self.tasks(&calls), Some(parts), futures::steps), count: calls.len() }
+        let tasks = self.step_tasks(calls.def(), &calls);
+        Steps { future: self.step(calls.def(), tasks, Some(parts), futures::steps), count: calls.len() }
     }
 
     /// Enqueues a detached task, which the workflow neither waits for nor cancels. A replay does not enqueue it again.
@@ -445,12 +456,16 @@ impl Flow {
     #[track_caller]
     fn step<T>(&self, def: &TaskDef, tasks: Vec<NewTask>, parts: Option<u32>, read: Read<T>) -> FlowFuture<T> {
         let command = Command::Step(Invocation::new(def, &tasks, parts));
-        self.wait(Issued::with_tasks(command, def, tasks), read)
+        self.wait(Issued { is_inline: def.inline, ..Issued::with_tasks(command, def, tasks) }, read)
     }
 
     /// Returns the tasks of a call. Arguments that cannot be encoded stop the execution.
     fn tasks(&self, calls: &impl Calls) -> Vec<NewTask> {
         self.or_stop(tasks_of(calls))
+    }
+
+    fn step_tasks(&self, def: &TaskDef, calls: &impl Calls) -> Vec<NewTask> {
+        self.or_stop(tasks_within(calls, futures::max_payload(def.inline)))
     }
 
     /// Not generic over the task, so that it is compiled once.
@@ -467,9 +482,13 @@ impl Flow {
 }
 
 fn tasks_of(calls: &impl Calls) -> Result<Vec<NewTask>, Stop> {
+    tasks_within(calls, ClientLimits::default().max_payload)
+}
+
+fn tasks_within(calls: &impl Calls, max_payload: usize) -> Result<Vec<NewTask>, Stop> {
     let mut tasks = Vec::new();
     // A closure here would be compiled again for each task.
-    match calls.add_to(&mut tasks, ClientLimits::default().max_payload) {
+    match calls.add_to(&mut tasks, max_payload) {
         Ok(()) => Ok(tasks),
         Err(error) => Err(Stop::Failed(error.to_string())),
     }

@@ -116,8 +116,10 @@ pub(super) fn cancel(txn: &mut QueueTxn<'_>, mut head: Head, reason: &str, force
     let is_first_request = head.cancel_reason.is_none();
     let reason = head.cancel_reason.get_or_insert(reason.message).clone();
     txn.conn.execute("UPDATE tasks SET cancel_reason = ?2 WHERE seq = ?1", params![head.seq, reason])?;
-    if !head.flags.is_started_workflow() {
+    if head.status == Status::Running {
         cancellations::add(txn, &head)?;
+    }
+    if !head.flags.is_started_workflow() {
         return Ok(Reply { outcome: ActionOutcome::Requested, has_changed: is_first_request });
     }
 

@@ -14,7 +14,7 @@ use crate::transaction::{QueueTxn, View};
 /// The maximum number of tasks from each queue in one reply.
 const PAGE: usize = 1000;
 
-/// Records a requested cancellation. The row is deleted when the attempt ends.
+/// Records a requested cancellation. The row is deleted when the task ends.
 pub(super) fn add(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<()> {
     let sequence = txn.queue.next_sequence();
     let sql = "INSERT INTO cancellations (task, queue, sequence) VALUES (?1, ?2, ?3) ON CONFLICT DO NOTHING";

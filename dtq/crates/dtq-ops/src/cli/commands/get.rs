@@ -19,7 +19,8 @@ use crate::cli::session::Session;
 use crate::common::attempts::has_started;
 use crate::common::groups::describe_wait;
 use crate::common::workflows::{
-    RelatedTasks, SHOWN_TASKS, adds_to_history, describe_attempts, read_related, task_counts,
+    RelatedTasks, SHOWN_TASKS, adds_to_history, describe_attempts, describe_inline_attempts, line_text, read_related,
+    task_counts,
 };
 use crate::text::phrases::{count, group_name};
 use crate::text::times::absolute;
@@ -160,7 +161,8 @@ fn describe_update(update: &UpdateView<'_>) -> String {
     match update {
         UpdateView::Status { status, attempt } => format!("[{status}, attempt {attempt}]"),
         UpdateView::Progress(progress) => format!("[{}] {}", progress.done, progress.message),
-        UpdateView::Log(line) => format!("{} {}", line.at, line.text),
+        UpdateView::Log(line) => format!("{} {}", line.at, line_text(line)),
+        UpdateView::Step(step) => format!("[step {} {}]", step.task, step.id),
         UpdateView::Skipped => "[some lines are no longer stored]".to_owned(),
     }
 }
@@ -245,7 +247,7 @@ fn show(
         rows.extend(attempt_rows(attempt, now));
     }
     for line in &record.log {
-        rows.push(("log", format!("{} attempt {}: {}", line.at, line.attempt, line.text).into()));
+        rows.push(("log", format!("{} attempt {}: {}", line.at, line.attempt, line_text(line)).into()));
     }
     out.key_values(&rows)
 }
@@ -327,7 +329,13 @@ fn show_history(
             Cell::styled(event.state_name(), style),
             started.into(),
             duration.into(),
-            event.task.as_ref().map(ToString::to_string).unwrap_or_default().into(),
+            event
+                .task
+                .as_ref()
+                .map(ToString::to_string)
+                .or(event.is_inline.then(|| "inline".into()))
+                .unwrap_or_default()
+                .into(),
             event.arguments.clone().unwrap_or_default().into(),
             outcome(event, now).into(),
         ]);
@@ -336,6 +344,9 @@ fn show_history(
     out.table(&table, "")?;
     let mut details: Vec<Row> = Vec::new();
     for (number, event) in (1_usize..).zip(events).skip(earlier) {
+        details.extend(
+            describe_inline_attempts(event).map(|text| ("event", format!("{number}, {}: {text}", event.name).into())),
+        );
         let tasks = event.task_ids.iter().take(SHOWN_TASKS).filter_map(|id| related.get(id));
         for task in tasks.filter(|task| adds_to_history(task)) {
             details.push(("event", format!("{number}, {} {}: {}", task.task, task.id, describe_attempts(task)).into()));

@@ -18,12 +18,14 @@ const TASK: &str = "id task queue status attempt max_attempts priority group enq
 const TASK_DETAILS: &str =
     "parent blocked_by started_at discarded_at superseded_by timeout_ms ttl_ms retention_ms dead_letter";
 const ATTEMPT: &str = "attempt started_at ended_at kind message";
-const HISTORY_EVENT: &str =
-    "number kind name undoes state started_at ended_at due_at task_id waits_for tasks tasks_ended tasks_failed";
+const HISTORY_EVENT: &str = "number kind name undoes state started_at ended_at due_at task_id is_inline waits_for tasks \
+                             tasks_ended tasks_failed";
+const STEP: Visible = scalars(&["id task"]);
 const STEP_ERROR: Visible = scalars(&["task id status message"]);
 
 /// The `read` role gets only the updates of the status.
-pub(in crate::web) const UPDATE: Visible = scalars(&["event status attempt done message at text is_first position"]);
+pub(in crate::web) const UPDATE: Visible =
+    Fields(&["event status attempt done message at text is_first position id task"], &[("step", STEP)]);
 
 // The `submit` role.
 
@@ -40,7 +42,7 @@ pub(in crate::web) const OWN_RECORD: Visible = Fields(
         ("result", Everything),
         ("checkpoint", Everything),
         ("progress", scalars(&["done message attempt at"])),
-        ("log", scalars(&["at attempt text is_first position"])),
+        ("log", Fields(&["at attempt text is_first position"], &[("step", STEP)])),
         ("attempts", scalars(&[ATTEMPT])),
         ("history", Fields(&["round total"], &[("events", Fields(&[HISTORY_EVENT], &[("error", STEP_ERROR)]))])),
     ],
@@ -57,7 +59,16 @@ pub(in crate::web) const RECORD: Visible = Fields(
         ("attempts", scalars(&[ATTEMPT, "worker"])),
         (
             "history",
-            Fields(&["round total"], &[("events", Fields(&[HISTORY_EVENT, "source"], &[("error", STEP_ERROR)]))]),
+            Fields(
+                &["round total"],
+                &[(
+                    "events",
+                    Fields(
+                        &[HISTORY_EVENT, "source"],
+                        &[("error", STEP_ERROR), ("attempts", scalars(&[ATTEMPT, "worker"]))],
+                    ),
+                )],
+            ),
         ),
     ],
 );

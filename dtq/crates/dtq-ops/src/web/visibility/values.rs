@@ -119,6 +119,7 @@ pub(in crate::web) fn history(mut history: WorkflowHistory, role: Role) -> Workf
         if let Some(error) = &mut event.error {
             error.message.clear();
         }
+        event.attempts.clear();
     }
     history
 }

@@ -38,6 +38,7 @@ local LEADS_TO = {
   rate_limited = { queued = 0, running = 0 },
   suspend = { waiting = 0, queued = 0, running = 0 }, -- Its attempts count from 1 again.
   release = { queued = 0, running = 0 },
+  yield = { queued = 0, running = 0 },
   failed = { failed = 0, dead_lettered = 0 },
   cancelled = { cancelled = 0 },
   dropped = { cancelled = 0 },

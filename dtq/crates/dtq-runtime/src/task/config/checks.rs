@@ -47,6 +47,9 @@ pub(super) fn conflict(option: &str, def: &TaskDef) -> Option<String> {
         "max_attempts" | "max_crashes" | "concurrency" | "rate" if def.workflow => {
             "it does not apply to a workflow: set it on the tasks that the workflow runs as steps"
         }
+        _ if def.inline && (is_limit && def.has_limits() || option == "ttl" && def.policy.ttl.is_some()) => {
+            "it needs a task in a queue, but this is an inline step: remove `inline` from its attribute"
+        }
         _ if is_limit && !def.aliases.is_empty() => ONE_NAME,
         "concurrency" | "group_concurrency" if def.batch.is_some() => {
             "it counts tasks, not batches: write `concurrency` inside the attribute's `batch(..)`"

@@ -100,7 +100,7 @@ impl Run {
     ) -> Result<AttemptOutcome, StoreError> {
         let client = Client::current()?;
         let disturbs_workflows = self.options.fails_steps || self.options.cancels_workflows;
-        let workflow = if disturbs_workflows { outermost_workflow(&client, ctx.task_id()).await? } else { None };
+        let workflow = if disturbs_workflows { outermost_workflow(&client, &ctx).await? } else { None };
         if workflow.is_some() && self.options.fails_steps && self.reach(&ctx, Fault::FailStep) {
             return Ok(TaskError::permanent("the test has failed this step").into());
         }
@@ -148,7 +148,7 @@ impl Run {
     /// every run.
     async fn repeat(&self, client: &Client, ctx: &Context, again: Next) -> Result<AttemptOutcome, StoreError> {
         if let Some(store) = client.store().transactions()
-            && store.has_completed(ctx.lease()).await? != Some(false)
+            && store.has_completed(ctx.owner().lease()).await? != Some(false)
         {
             // The worker fills in the committed result.
             return Ok(AttemptOutcome::Succeeded(None));
@@ -231,9 +231,11 @@ impl Run {
 
 /// Returns the workflow that waits for a task, directly or through child workflows. Returns `None` if the task is part
 /// of a compensation or a final step, or is itself a workflow.
-async fn outermost_workflow(client: &Client, id: &TaskId) -> Result<Option<TaskId>, StoreError> {
-    let mut workflow = None;
-    let mut task = client.get(id).await?.filter(|task| !task.policy.workflow);
+async fn outermost_workflow(client: &Client, ctx: &Context) -> Result<Option<TaskId>, StoreError> {
+    // An inline step has no record, so the search begins at its workflow.
+    let id = ctx.owner().task_id();
+    let mut workflow = (id != ctx.task_id()).then(|| id.clone());
+    let mut task = client.get(id).await?.filter(|task| workflow.is_some() || !task.policy.workflow);
     while let Some(step) = task {
         match (step.step_kind, step.parent) {
             (Some(StepKind::Cleanup), _) => return Ok(None),

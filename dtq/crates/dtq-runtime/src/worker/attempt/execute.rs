@@ -12,7 +12,7 @@
 //! Rare paths are awaited through `boxed`, to keep the future of an ordinary attempt small.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,9 +28,11 @@ use tracing::field::Empty;
 
 use super::batches::{Batches, Member};
 use super::blocking::Handler;
+use super::inline::WorkflowHost;
 use super::settle::Finished;
 use super::{policy, run_handler};
 use crate::context::completion::Completion;
+use crate::context::inline::InlineAttempt;
 use crate::context::once::OnceStore;
 use crate::context::progress::Reporting;
 #[cfg(feature = "task-log")]
@@ -43,7 +45,7 @@ use crate::task::definition::{BatchOptions, TaskDef};
 use crate::task::outcome::AttemptOutcome;
 use crate::worker::health::outage::format_millis;
 use crate::worker::state::WorkerState;
-use crate::worker::state::capacity::{FunctionPermit, Permits, RunningPermit, UnsettledPermit};
+use crate::worker::state::capacity::{Permits, UnsettledPermit};
 use crate::worker::state::isolation::IsolationGuard;
 use crate::worker::state::slots::Slot;
 use crate::workflow::attempt::cancel_all_steps;
@@ -60,6 +62,16 @@ pub(crate) struct Executor {
     finished: mpsc::UnboundedSender<Finished>,
     batches: Arc<Batches>,
     deadlines: Arc<DeadlineChecker>,
+    /// In a test, this collects the attempts of inline steps, which have no settlements.
+    pub(crate) inline_attempts: Option<Arc<Mutex<Vec<Settlement>>>>,
+}
+
+/// What an attempt is, and what it needs for that.
+pub(super) enum Role<'a> {
+    Task(Slot<'a>),
+    Workflow(Arc<WorkflowHost>),
+    /// The caller keeps its slot for the next step.
+    InlineStep(Arc<InlineAttempt>),
 }
 
 /// The result of reading the checkpoint of an earlier attempt.
@@ -79,7 +91,7 @@ impl Executor {
         max_batch_wait: Duration,
     ) -> Self {
         let batches = Arc::new(Batches::new(worker.config.concurrency, max_batch_wait));
-        Self { worker, finished, batches, deadlines: Arc::default() }
+        Self { worker, finished, batches, deadlines: Arc::default(), inline_attempts: None }
     }
 
     /// Starts an attempt in a new tokio task. `permits` are the worker's capacity for this task.
@@ -150,17 +162,26 @@ impl Executor {
         }
 
         let Permits { running, unsettled, functions } = permits;
+        let (is_workflow, is_blocking) = def.map_or((false, false), |def| (def.workflow, def.blocking));
         let this = self.clone();
         // Boxed, because a spawned future is moved several times.
         self.worker.tracker.spawn(in_process(boxed(async move {
-            let attempt = panics::catch(this.attempt(&delivery, token, running, functions)).await;
+            let (role, host, unsettled) = if is_workflow {
+                let host = Arc::new(WorkflowHost::new(this.clone(), delivery.clone(), running, unsettled));
+                (Some(Role::Workflow(host.clone())), Some(host), None)
+            } else {
+                (this.worker.slots.occupy(running, is_blocking, functions).map(Role::Task), None, Some(unsettled))
+            };
+            let attempt = panics::catch(this.attempt(&delivery, token, role)).await;
             // Code outside of the handler can panic too, and the lease must still be settled. That uses the default
             // backoff, because the task's own backoff function may be what has panicked.
             let mut transition = attempt.unwrap_or_else(|panicked| this.decide(&delivery, &Backoff::DEFAULT, panicked));
-            if may_be_workflow && transition.status(delivery.policy.dead_letter).is_terminal() {
+            let may_have_steps = may_be_workflow && !host.as_ref().is_some_and(|host| host.leaves_no_steps());
+            let unsettled = unsettled.or(host.and_then(|host| lock(&host.unsettled).take()));
+            if may_have_steps && transition.status(delivery.policy.dead_letter).is_terminal() {
                 transition = boxed(this.end_workflow(&delivery, transition)).await;
             }
-            this.finish(delivery, transition, Some(unsettled));
+            this.finish(delivery, transition, unsettled);
         })));
     }
 
@@ -214,7 +235,7 @@ impl Executor {
     }
 
     /// Asks the store which of these tasks may still start after they waited. None may if the worker stops first.
-    async fn may_start(&self, deliveries: Vec<Delivery>) -> Vec<bool> {
+    pub(super) async fn may_start(&self, deliveries: Vec<Delivery>) -> Vec<bool> {
         let mut outage = self.worker.outage("check tasks before starting them");
         let check = outage.until_answered(|| self.worker.store().may_start(deliveries.clone()));
         match self.worker.stopping.run_until_cancelled(check).await {
@@ -268,7 +289,7 @@ impl Executor {
         first.metadata.retain(|key, value| key == Metadata::TRACEPARENT || is_shared(key, value));
 
         // The batch has its own token, so that the cancellation of one task does not stop the others.
-        let attempt = self.run(&first, &members[1..], registration, CancellationToken::new(), slot);
+        let attempt = self.run(&first, &members[1..], registration, CancellationToken::new(), Role::Task(slot));
         let ended = panics::catch(attempt).await;
         let outcomes = match ended {
             Ok(None) => return self.release_all(members),
@@ -290,24 +311,13 @@ impl Executor {
     }
 
     /// Runs one attempt and returns its transition.
-    async fn attempt(
-        &self,
-        delivery: &Delivery,
-        token: CancellationToken,
-        permit: RunningPermit,
-        function: Option<FunctionPermit>,
-    ) -> Transition {
+    async fn attempt(&self, delivery: &Delivery, token: CancellationToken, role: Option<Role<'_>>) -> Transition {
         let Some(registration) = self.worker.registry.get(&delivery.task) else {
             return boxed(self.worker.unknown_tasks.transition(self.worker.store(), delivery)).await;
         };
-        let slot = if registration.def.workflow {
-            Some(self.worker.slots.for_workflow(permit))
-        } else {
-            self.worker.slots.occupy(permit, registration.def.blocking, function)
-        };
         // Only a redelivery after a lost reply can bring more plain functions than the claim has threads for.
-        let Some(slot) = slot else { return Transition::Release };
-        match self.run(delivery, &[], registration, token, slot).await {
+        let Some(role) = role else { return Transition::Release };
+        match self.run(delivery, &[], registration, token, role).await {
             Some(ended) => {
                 let ended = self.worker.plan_postponement(delivery, ended).await;
                 self.decide(delivery, &registration.def.backoff, ended)
@@ -319,16 +329,23 @@ impl Executor {
 
     /// Returns how the attempt ended. Returns `None` if it was cancelled or the worker stopped, so that the handler did
     /// not start or was dropped. `rest_of_batch` is empty for a single task.
-    async fn run(
+    pub(super) async fn run(
         &self,
         delivery: &Delivery,
         rest_of_batch: &[Member],
         registration: &Registration,
         token: CancellationToken,
-        slot: Slot<'_>,
+        role: Role<'_>,
     ) -> Option<AttemptOutcome> {
         let worker = &*self.worker;
-        if worker.stopping.is_cancelled() || token.is_cancelled() {
+        let (slot, host, inline) = match role {
+            Role::Task(slot) => (Some(slot), None, None),
+            Role::Workflow(host) => (None, Some(host as _), None),
+            Role::InlineStep(attempt) => (None, None, Some(attempt)),
+        };
+        let (is_workflow, is_inline) = (host.is_some(), inline.is_some());
+        // A workflow must run to carry out its cancellation.
+        if worker.stopping.is_cancelled() || token.is_cancelled() && !is_workflow {
             return None;
         }
 
@@ -341,18 +358,19 @@ impl Executor {
             };
         }
 
-        let ctx = self.context(delivery, registration, token.clone(), checkpoint);
+        let ctx = self.context(delivery, registration, token.clone(), checkpoint, inline);
         // Fires when a plain function has returned, which can be long after its attempt has ended.
         let returned = if registration.def.blocking { Some(CancellationToken::new()) } else { None };
         let thread = worker.slots.threads.thread(returned.as_ref());
         let payloads = rest_of_batch.iter().map(|member| member.delivery.payload.clone()).collect();
-        let call = ExecutionCall { ctx: ctx.clone(), payload: delivery.payload.clone(), others: payloads, thread };
+        let call =
+            ExecutionCall { ctx: ctx.clone(), payload: delivery.payload.clone(), others: payloads, thread, host };
 
         let lease = &delivery.lease;
         let span = begin_span(registration.def.name, delivery);
         #[cfg(feature = "task-log")]
         let logs = {
-            let context_of = |member: &Member| self.context(&member.delivery, registration, token.clone(), None);
+            let context_of = |member: &Member| self.context(&member.delivery, registration, token.clone(), None, None);
             AttemptLogs::attach(&span, std::iter::once(ctx.clone()).chain(rest_of_batch.iter().map(context_of)))
         };
 
@@ -371,11 +389,14 @@ impl Executor {
             if registration.def.batch.is_none() {
                 token.cancelled().await;
             }
-            boxed(self.has_lost_exclusive_lease(lease, rest_of_batch, &registration.def)).await
+            !is_inline && boxed(self.has_lost_exclusive_lease(lease, rest_of_batch, &registration.def)).await
         };
-        // A cancelled step that has a compensation keeps running for as long as its workflow does.
+        // A cancelled workflow stops its inline steps itself, and a cancelled step that has a compensation keeps
+        // running for as long as its workflow does.
         let may_be_dropped = async {
-            if worker.leases.cancellation(lease).is_some() {
+            if is_workflow {
+                boxed(worker.leases.wait_until_one_is_lost(&[lease])).await;
+            } else if worker.leases.cancellation(lease).is_some() {
                 boxed(self.wait_for_workflow(lease, |step| step.step_kind == Some(StepKind::Undoable))).await;
             }
         };
@@ -401,9 +422,8 @@ impl Executor {
         traces::attempt_ended(span, ended.as_ref().and_then(AttemptOutcome::failure));
         worker.counts.ran(delivery, registration.def.name, began.elapsed());
 
-        if let Some(returned) = returned
-            && !returned.is_cancelled()
-        {
+        // Otherwise the slot is free from here on.
+        if let Some((slot, returned)) = slot.zip(returned.filter(|returned| !returned.is_cancelled())) {
             let id = lease.task_id.to_string();
             worker.slots.keep_while_hanging(
                 slot,
@@ -416,8 +436,6 @@ impl Executor {
             ids.extend(rest_of_batch.iter().map(|member| &member.delivery.lease.task_id));
             boxed(self.wait_if_exclusive(&ids, &registration.def, &returned)).await;
             boxed(self.wait_if_cleanup_may_follow(lease, &returned)).await;
-        } else {
-            drop(slot);
         }
         // The store rejects reports of a settled attempt.
         ctx.reports_written().await;
@@ -434,16 +452,17 @@ impl Executor {
         task: &Registration,
         token: CancellationToken,
         checkpoint: Option<Bytes>,
+        inline: Option<Arc<InlineAttempt>>,
     ) -> Context {
         let WorkerState { client, config, states, pending_reports, key_waiters, .. } = &*self.worker;
         let reporting = Reporting::new(Some(pending_reports.clone()), checkpoint, delivery.metadata.clone())
             .for_workflow(task.def.workflow);
-        let can_complete = task.def.batch.is_none() && !task.def.workflow;
+        let can_complete = task.def.batch.is_none() && !task.def.workflow && inline.is_none();
         let result_type = if can_complete { Some((task.result_type)()) } else { None };
         let completion = Completion::new(result_type, config.max_result, client.key_ring().clone());
         let worker = Arc::downgrade(&self.worker);
         let store = OnceStore { store: client.store().clone(), key_waiters: key_waiters.clone(), worker };
-        Context::of(task.def.name, delivery, token, states.clone(), store, reporting, completion)
+        Context::of(task.def.name, delivery, token, states.clone(), store, reporting, completion, inline)
     }
 
     /// Returns the outcome of an attempt that has called [`Context::complete_in`]. The attempt has succeeded if and
@@ -602,7 +621,7 @@ impl Executor {
 
     /// Decides the next status of a task whose attempt ended. A task whose cancellation was requested is
     /// cancelled, unless it succeeded.
-    fn decide(&self, delivery: &Delivery, backoff: &Backoff, ended: AttemptOutcome) -> Transition {
+    pub(super) fn decide(&self, delivery: &Delivery, backoff: &Backoff, ended: AttemptOutcome) -> Transition {
         let ended = ended.limit_result(self.worker.config.max_result);
         let lease = &delivery.lease;
         if !matches!(ended, AttemptOutcome::Succeeded(_))

@@ -4,6 +4,7 @@ mod batch_permits;
 pub(crate) mod batches;
 pub(crate) mod blocking;
 pub(crate) mod execute;
+mod inline;
 pub(crate) mod policy;
 pub(crate) mod settle;
 

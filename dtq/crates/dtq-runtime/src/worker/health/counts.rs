@@ -55,7 +55,7 @@ impl AttemptMetrics {
             | Transition::Cancelled { .. }
             | Transition::Dropped { .. }
             | Transition::RateLimited { .. } => |counts| counts.other += 1,
-            Transition::Release => return,
+            Transition::Release | Transition::Yield => return,
         };
         self.change(delivery.lease.task_id.queue(), task, count);
     }

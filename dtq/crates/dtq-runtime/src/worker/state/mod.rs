@@ -182,7 +182,7 @@ impl WorkerState {
 }
 
 impl GivesWay for WorkerState {
-    fn must_give_way(&self, queue: &QueueName, since: Instant, error: &StoreError) -> bool {
-        self.giving_way.record_failure("use `ctx.once`", queue, since, error)
+    fn must_give_way(&self, operation: &'static str, queue: &QueueName, since: Instant, error: &StoreError) -> bool {
+        self.giving_way.record_failure(operation, queue, since, error)
     }
 }

@@ -47,7 +47,14 @@ pub struct Slots {
 pub(crate) struct Slot<'a> {
     permit: RunningPermit,
     _function: Option<(Busy<'a>, FunctionPermit)>,
-    _busy: Option<Busy<'a>>,
+    _busy: Busy<'a>,
+}
+
+impl Slot<'_> {
+    /// Keeps the slot reserved after its handler has ended.
+    pub(crate) fn into_permit(self) -> RunningPermit {
+        self.permit
+    }
 }
 
 /// Counts a slot or a thread as busy until it is dropped.
@@ -122,13 +129,16 @@ impl Slots {
             function => function,
         };
         let function = function.map(|permit| (Busy::new(&self.busy_threads), permit));
-        Some(Slot { permit, _function: function, _busy: Some(Busy::new(&self.busy)) })
+        Some(Slot { permit, _function: function, _busy: Busy::new(&self.busy) })
     }
 
-    /// Returns the slot of a workflow, which does not count as busy: the permit of a resumption is not one of these
-    /// slots.
-    pub(crate) fn for_workflow(&self, permit: RunningPermit) -> Slot<'_> {
-        Slot { permit, _function: None, _busy: None }
+    /// Takes a slot for an inline step, unless all are busy. Pending claims reserve the free ones, so this may have to
+    /// wait for their replies, for up to `patience`.
+    pub(crate) async fn acquire_unless_busy(&self, patience: Duration) -> Option<RunningPermit> {
+        if self.taken() >= self.count {
+            return None;
+        }
+        tokio::time::timeout(patience, self.free.clone().acquire_owned()).await.ok()?.ok()
     }
 
     /// Waits until a slot is free, and returns the number of free slots. Takes none.

@@ -174,6 +174,12 @@ impl Execution {
         self.function.flow.shared().trace.has_branches()
     }
 
+    /// Returns the journal of a history, with the events of inline steps that are not written yet.
+    pub(super) fn with_unwritten_events(&self, mut journal: Journal) -> Journal {
+        self.progress.inline.iter().for_each(|entry| journal.apply_inline(entry.clone()));
+        journal
+    }
+
     /// Checks that the function issues the same commands whenever `run` is called on a new execution.
     pub(super) fn verify<T>(program: &Program, journal: &Journal, run: impl Fn(&mut Self) -> T) -> Result<(), Stop> {
         let _muted = function::mute();
@@ -389,7 +395,9 @@ impl Execution {
             self.cleanup_calls.insert(number, calls);
         }
         if issued.has_future() {
-            let calls: BTreeSet<_> = issued.tasks.iter().map(call_fingerprint).collect();
+            // An inline step has no compensation, and its arguments may be large.
+            let queued = issued.tasks.iter().filter(|_| !issued.is_inline);
+            let calls: BTreeSet<_> = queued.map(call_fingerprint).collect();
             for earlier in calls.iter().filter_map(|&call| self.latest_steps.insert(call, number)) {
                 if recorded.cleanup.is_some() || self.journal.saga.cleanups.contains_key(&earlier) {
                     self.equal_steps.insert((earlier, number));

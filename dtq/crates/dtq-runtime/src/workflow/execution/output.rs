@@ -5,10 +5,11 @@ use std::mem::take;
 
 use dtq_core::build;
 use dtq_core::store::BATCH;
-use dtq_core::types::{NewTask, Status, StepKind, Timestamp, WorkflowStep};
+use dtq_core::types::{NewTask, StepKind, Timestamp, WorkflowStep};
 
 use super::Execution;
 use crate::workflow::futures::Issued;
+use crate::workflow::inline::events::{InlineEntry, Key};
 use crate::workflow::journal::{CommandTasks, Journal, Number, Progress};
 use crate::workflow::mailbox::Open;
 
@@ -20,6 +21,7 @@ pub(super) struct Pending {
     tasks: Vec<NewTask>,
     kind: StepKind,
     is_workflow: bool,
+    is_inline: bool,
     /// See [`WorkflowStep::declared_at`].
     declared_at: Option<Timestamp>,
 }
@@ -27,7 +29,8 @@ pub(super) struct Pending {
 impl Pending {
     /// Fails if the command has invalid tasks.
     pub(super) fn new(issued: Issued, kind: StepKind) -> Result<Self, String> {
-        Ok(Self { kind, is_workflow: issued.calls_workflow, tasks: issued.into_tasks()?, declared_at: None })
+        let (is_workflow, is_inline) = (issued.calls_workflow, issued.runs_inline());
+        Ok(Self { kind, is_workflow, is_inline, tasks: issued.into_tasks()?, declared_at: None })
     }
 
     pub(super) fn cleanup(issued: Issued, declared_at: Timestamp) -> Result<Self, String> {
@@ -51,6 +54,28 @@ impl Execution {
     /// Returns the new activations.
     pub(in crate::workflow) fn take_progress(&mut self) -> Progress {
         take(&mut self.progress)
+    }
+
+    /// Adds an event of an inline step to the journal and to the next write.
+    pub(in crate::workflow) fn record_inline(&mut self, entry: InlineEntry) {
+        self.progress.inline.push(entry.clone());
+        self.journal.apply_inline(entry);
+    }
+
+    /// Returns the tasks of inline steps that are waiting for an attempt, each with the time at which it is due.
+    pub(in crate::workflow) fn waiting_inline(&self) -> impl Iterator<Item = (Key, &NewTask, Timestamp)> {
+        let steps = self.pending.iter().filter(|(_, pending)| pending.is_inline && self.may_start(pending.kind));
+        let steps = steps.filter_map(|(command, pending)| Some((self.journal.tasks.get(command)?, pending)));
+        steps.flat_map(|(stored, pending)| {
+            // An earlier version may have enqueued some parts.
+            let parts = (0..).zip(&pending.tasks).skip(stored.enqueued as usize);
+            let waiting =
+                parts.filter(|(part, _)| !stored.ends.contains_key(part) && !stored.running_inline.contains(part));
+            waiting.map(|(part, task)| {
+                let due = stored.inline.get(&part).map(|attempts| attempts.due).unwrap_or_default();
+                ((stored.store_number, part), task, due)
+            })
+        })
     }
 
     /// Returns the new lines for the log of the task.
@@ -173,7 +198,7 @@ impl Execution {
         let mut bytes = 0;
 
         for (&command, pending) in &self.pending {
-            if !self.may_start(pending.kind) || self.repeats_stopping_child(command, pending) {
+            if pending.is_inline || !self.may_start(pending.kind) || self.repeats_stopping_child(command, pending) {
                 continue;
             }
             let Some(stored) = self.journal.tasks.get_mut(&command) else { continue };
@@ -182,8 +207,8 @@ impl Execution {
                 let Some(task) = pending.tasks.get(stored.enqueued as usize) else { break };
                 let part = stored.enqueued;
                 stored.enqueued += 1;
-                // After a requeue, the tasks that have succeeded do not run again.
-                if stored.ends.get(&part).is_some_and(|end| end.status == Status::Succeeded) {
+                // It has succeeded before a requeue, or has ended as an inline step of an earlier version.
+                if stored.ends.contains_key(&part) {
                     continue;
                 }
                 let step = Some(WorkflowStep {

@@ -72,7 +72,9 @@ function watchTask() {
     find("#log").hidden = false;
     find("#log pre").append(`${text}\n`);
   }
-  on("log", line => addLine(`${line.at.slice(11, 19)} ${line.text}`));
+  // As in `line_text`.
+  const textOf = ({ step, text, is_first }) => step ? `${step.task}: ${text || (is_first ? "(no result)" : "")}` : text;
+  on("log", line => addLine(`${line.at.slice(11, 19)} ${textOf(line)}`));
   on("skipped", () => addLine("Some lines are no longer stored."));
 
   // The server shares a page among its visitors for two seconds.

@@ -11,7 +11,9 @@ use dtq_core::types::{Record, Status, TaskId, Timestamp};
 use dtq_runtime::workflow::{HistoryEvent, HistoryEventKind, HistoryEventState, WorkflowHistory};
 use maud::{Markup, html};
 
-use crate::common::workflows::{RelatedTasks, SHOWN_TASKS, adds_to_history, describe_attempts, task_counts};
+use crate::common::workflows::{
+    RelatedTasks, SHOWN_TASKS, adds_to_history, describe_attempts, describe_inline_attempts, task_counts,
+};
 use crate::text::phrases::{count, date, duration, is_near, minute, number, time_of_day};
 use crate::text::times::absolute;
 use crate::web::dashboard::charts::{Path, Row};
@@ -173,6 +175,7 @@ impl Waterfall<'_> {
         let head = html! {
             span.status.(self.shape(event)) title=[&event.source] {
                 @if event.kind != HistoryEventKind::Step { span.kind { (kind) } " " }
+                @if event.is_inline { span.kind { "inline" } " " }
                 @if let Some(id) = &event.task { a href=(task_link(id)) { (excerpt(name)) } } @else { (excerpt(name)) }
             }
         };
@@ -204,6 +207,7 @@ impl Waterfall<'_> {
         let details = html! {
             @if let Some(arguments) = event.arguments.as_ref().filter(|json| *json != "{}") { code { (arguments) } " " }
             @if let Some(other) = &event.waits_for { "waits for " (other) }
+            @if let Some(attempts) = describe_inline_attempts(event) { (attempts) }
             @for task in page_of(self.visit, event).filter_map(|id| self.related.get(id)) {
                 @if event.tasks > 1 {
                     div {
@@ -231,7 +235,8 @@ impl Waterfall<'_> {
     /// Returns true if a task of a step has failed, and will be tried again.
     fn is_failing(&self, event: &HistoryEvent) -> bool {
         let mut tasks = page_of(self.visit, event).filter_map(|id| self.related.get(id));
-        tasks.any(|task| !task.status.is_terminal() && (task.status == Status::Retrying || task.attempt > 1))
+        !event.attempts.is_empty()
+            || tasks.any(|task| !task.status.is_terminal() && (task.status == Status::Retrying || task.attempt > 1))
     }
 
     /// Returns the class of the shape in front of an event's name.

@@ -21,7 +21,7 @@ use maud::{Markup, html};
 
 use super::activity::describe;
 use crate::common::groups::describe_wait;
-use crate::common::workflows::{RelatedTasks, describe_attempts, read_related};
+use crate::common::workflows::{RelatedTasks, describe_attempts, line_text, read_related};
 use crate::text::phrases::{count, duration, minute, number, time_of_day};
 use crate::text::times::absolute;
 use crate::web::dashboard::fields::{link, queue_link, task_link, tasks_link};
@@ -404,7 +404,7 @@ fn data(visit: &Visit, task: &Record) -> Markup {
         section #log .section hidden[task.log.is_empty()]
             data-watch=(link("watch", [("id", task.id.to_string().as_str())])) {
             h2 { "Log" }
-            pre { @for line in &task.log { (time_of_day(line.at)) " " (line.text) "\n" } }
+            pre { @for line in &task.log { (time_of_day(line.at)) " " (line_text(line)) "\n" } }
         }
     }
 }

@@ -4,12 +4,13 @@ use dtq::store::{AdvanceRequest, HistoryCursor};
 use dtq::types::{Lease, NewTask};
 use serde_json::value::RawValue;
 
-pub(crate) fn json(text: &str) -> Box<RawValue> {
+/// Returns JSON text as a raw value.
+pub fn json(text: &str) -> Box<RawValue> {
     RawValue::from_string(text.to_owned()).unwrap()
 }
 
 /// Returns the request that starts a workflow.
-pub(crate) fn first_advance(lease: &Lease, tasks: Vec<NewTask>) -> AdvanceRequest {
+pub fn first_advance(lease: &Lease, tasks: Vec<NewTask>) -> AdvanceRequest {
     AdvanceRequest {
         lease: lease.clone(),
         read: HistoryCursor::default(),

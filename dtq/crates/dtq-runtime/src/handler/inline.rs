@@ -1,0 +1,49 @@
+//! What the attempt of a workflow needs from its worker to run inline steps.
+
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use dtq_core::store::Transition;
+use dtq_core::types::{NewTask, TaskId};
+use futures_util::future::BoxFuture;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio_util::sync::CancellationToken;
+
+use crate::context::inline::InlineAttempt;
+
+/// The worker's side of one attempt of a workflow.
+pub(crate) trait InlineHost: Send + Sync + Debug {
+    /// Returns true if the previous attempt of the workflow was lost with its worker.
+    fn was_reclaimed(&self) -> bool;
+
+    /// Returns true once the worker is shutting down.
+    fn is_stopping(&self) -> bool;
+
+    /// Asks the store whether the workflow may still start work. It may not in a paused queue.
+    fn may_start(&self) -> BoxFuture<'_, bool>;
+
+    /// Takes a slot, unless all are busy.
+    fn acquire_slot(&self) -> BoxFuture<'_, Option<OwnedSemaphorePermit>>;
+
+    /// Runs the attempt of an inline step in a new Tokio task.
+    fn start(&self, step: InlineCall);
+
+    /// Notes that the workflow ends without a queued step that would have to be cancelled.
+    fn leave_no_steps(&self);
+}
+
+/// An attempt of an inline step to run.
+pub(crate) struct InlineCall {
+    pub(crate) attempt: Arc<InlineAttempt>,
+    pub(crate) task: NewTask,
+    pub(crate) token: CancellationToken,
+    pub(crate) slot: OwnedSemaphorePermit,
+    pub(crate) ends: mpsc::UnboundedSender<InlineEnd>,
+}
+
+/// How an attempt of an inline step has ended. The transition is the one that a queued task would get.
+pub(crate) struct InlineEnd {
+    pub(crate) step: TaskId,
+    pub(crate) transition: Transition,
+    pub(crate) slot: Option<OwnedSemaphorePermit>,
+}

@@ -1,0 +1,145 @@
+//! Gives the attempt of a workflow slots for its inline steps, and runs them.
+//!
+//! A workflow that an ordinary claim has delivered brings a slot. A resumption brings none. It takes a free one, and
+//! then returns its own permits, so that long steps delay no timer. If all slots are busy, the workflow
+//! [yields](Transition::Yield): the backlog stays in the store, where other workers find it.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use dtq_core::internal::simulation::in_process;
+use dtq_core::internal::{boxed, lock};
+use dtq_core::store::{Settlement, Transition};
+use dtq_core::types::{Backoff, Delivery, ErrorKind, Failure, Lease};
+use futures_util::future::BoxFuture;
+use tracing::Instrument;
+
+use super::execute::{Executor, Role};
+use crate::handler::inline::{InlineCall, InlineEnd, InlineHost};
+use crate::handler::panics;
+use crate::secret::POSTPONE_DELAY;
+use crate::task::outcome::AttemptOutcome;
+use crate::worker::state::capacity::{RunningPermit, UnsettledPermit};
+use crate::worker::state::slots::Slot;
+
+/// How long a step waits for a slot that a pending claim has reserved.
+const SLOT_PATIENCE: Duration = Duration::from_millis(50);
+
+pub(super) struct WorkflowHost {
+    executor: Executor,
+    delivery: Delivery,
+    running: Mutex<Option<RunningPermit>>,
+    pub(super) unsettled: Mutex<Option<UnsettledPermit>>,
+    leaves_no_steps: AtomicBool,
+}
+
+impl std::fmt::Debug for WorkflowHost {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("WorkflowHost").finish_non_exhaustive()
+    }
+}
+
+impl WorkflowHost {
+    pub(super) fn new(
+        executor: Executor,
+        delivery: Delivery,
+        running: RunningPermit,
+        unsettled: UnsettledPermit,
+    ) -> Self {
+        let (running, unsettled) = (Mutex::new(Some(running)), Mutex::new(Some(unsettled)));
+        Self { executor, delivery, running, unsettled, leaves_no_steps: AtomicBool::new(false) }
+    }
+
+    pub(super) fn leaves_no_steps(&self) -> bool {
+        self.leaves_no_steps.load(Ordering::Relaxed)
+    }
+}
+
+impl InlineHost for WorkflowHost {
+    fn was_reclaimed(&self) -> bool {
+        self.delivery.reclaimed
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.executor.worker.stopping.is_cancelled()
+    }
+
+    fn may_start(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async { self.executor.may_start(vec![self.delivery.clone()]).await == [true] })
+    }
+
+    fn acquire_slot(&self) -> BoxFuture<'_, Option<RunningPermit>> {
+        Box::pin(async {
+            let slots = &self.executor.worker.slots;
+            if let Some(own) = lock(&self.running).take_if(|permit| Arc::ptr_eq(permit.semaphore(), &slots.free)) {
+                return Some(own);
+            }
+            // The attempts of a test must not depend on the speed of its machine.
+            let patience = if self.executor.inline_attempts.is_some() { Duration::MAX } else { SLOT_PATIENCE };
+            let slot = slots.acquire_unless_busy(patience).await?;
+            if lock(&self.running).take().is_some() {
+                *lock(&self.unsettled) = None;
+            }
+            Some(slot)
+        })
+    }
+
+    fn start(&self, call: InlineCall) {
+        let InlineCall { attempt, task, .. } = &call;
+        // The store never sees this delivery. It lets the step run like any task.
+        let delivery = Delivery {
+            lease: Lease { task_id: attempt.step.id.clone(), attempt: attempt.number, ..self.delivery.lease.clone() },
+            task: task.task.clone(),
+            payload: task.payload.clone(),
+            policy: task.policy,
+            metadata: task.metadata.clone(),
+            expires_at: None,
+            ready_at: self.delivery.claimed_at,
+            resumes: false,
+            ..self.delivery.clone()
+        };
+        let run = self.executor.clone().run_inline(delivery, call).in_current_span();
+        self.executor.worker.tracker.spawn(in_process(boxed(run)));
+    }
+
+    fn leave_no_steps(&self) {
+        self.leaves_no_steps.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Executor {
+    async fn run_inline(self, mut delivery: Delivery, call: InlineCall) {
+        let InlineCall { attempt, token, slot, ends, .. } = call;
+        let slot = self.worker.slots.occupy(slot, false, None);
+        let transition = if let Some(registration) = self.worker.registry.get(&delivery.task) {
+            let def = &registration.def;
+            delivery.policy.timeout = delivery.policy.timeout_or(def.policy.timeout);
+            let attempt = panics::catch(async {
+                let ended = self.run(&delivery, &[], registration, token.clone(), Role::InlineStep(attempt)).await;
+                // The workflow knows why it has stopped the step.
+                let is_stopped = |ended: &AttemptOutcome| {
+                    token.is_cancelled()
+                        && !matches!(ended, AttemptOutcome::Succeeded(_))
+                        && ended.failure().is_none_or(|failure| failure.kind != ErrorKind::Timeout)
+                };
+                let ended = ended.filter(|ended| !is_stopped(ended));
+                ended.map_or(Transition::Release, |ended| self.decide(&delivery, &def.backoff, ended))
+            });
+            let transition =
+                attempt.await.unwrap_or_else(|panicked| self.decide(&delivery, &Backoff::DEFAULT, panicked));
+            self.worker.counts.ended(&delivery, def.name, &transition);
+            transition
+        } else {
+            let message = "the worker of its workflow lacks its function: register it there, or remove `inline`";
+            Transition::Postpone { delay: POSTPONE_DELAY, failure: Failure::new(ErrorKind::UnknownTask, message) }
+        };
+
+        let step = delivery.lease.task_id.clone();
+        if let Some(attempts) = &self.inline_attempts {
+            lock(attempts).push(Settlement { delivery, transition: transition.clone() });
+        }
+        // If the attempt of the workflow has ended, nobody needs the outcome.
+        let _ = ends.send(InlineEnd { step, transition, slot: slot.map(Slot::into_permit) });
+    }
+}

@@ -1,0 +1,6 @@
+//! The worker of the `agent` example.
+
+mod tasks;
+
+#[dtq::main]
+async fn main() {}
