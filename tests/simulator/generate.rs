@@ -53,6 +53,18 @@ pub(crate) fn saga_scenario(seed: u64) -> Scenario {
     generator.scenario
 }
 
+/// Returns the scenario of a seed, with inline steps among the other commands of its workflows.
+pub(crate) fn scenario_with_inline_steps(seed: u64) -> Scenario {
+    let mut scenario = if seed.is_multiple_of(3) { scenario(seed) } else { saga_scenario(seed) };
+    let mut generator = Generator::new(!seed);
+    for function in &mut scenario.functions {
+        if let Workflow(commands) = &mut function.kind {
+            generator.add_inline_steps(commands);
+        }
+    }
+    scenario
+}
+
 struct Generator {
     rng: Rng,
     /// For each choice: which alternatives this seed leaves out.
@@ -337,6 +349,33 @@ impl Generator {
             1 => Listen(200),
         ));
         commands
+    }
+
+    fn add_inline_steps(&mut self, commands: &mut Vec<Command>) {
+        for mut command in std::mem::take(commands) {
+            match &mut command {
+                Join(one, other) | Race(one, other) | UnbiasedRace(one, other) | Try(one, other) => {
+                    self.add_inline_steps(one);
+                    self.add_inline_steps(other);
+                }
+                Repeat(_, body) | Patched(body) => self.add_inline_steps(body),
+                _ => {}
+            }
+            commands.extend(one_of!(self, "inline steps":
+                4 => vec![self.inline_step(), command],
+                3 => vec![command],
+                2 => vec![self.inline_step(), self.inline_step(), command],
+                2 => vec![Join(vec![self.inline_step(), self.inline_step()], vec![command])],
+                1 => vec![Race(vec![self.inline_step()], vec![Sleep(1)]), command],
+                1 => vec![self.inline_step()],
+            ));
+        }
+    }
+
+    fn inline_step(&mut self) -> Command {
+        // An inline step has no checkpoint.
+        let behaviour = Some(self.behaviour()).filter(|chosen| *chosen != CheckpointOnce && self.rng.bool());
+        Inline(behaviour.unwrap_or_else(|| Work(self.pick(&[0, 0, 30, 1500]))), self.pick(&[1, 1, 1, 3]))
     }
 
     fn step(&mut self) -> Command {

@@ -25,6 +25,7 @@ pub(crate) struct Ledger {
     pub(crate) trace: Vec<String>,
     pub(crate) calls: BTreeMap<Label, CallEntry>,
     pub(crate) tasks: BTreeMap<TaskId, TaskEntry>,
+    pub(crate) inline_steps: BTreeMap<Label, InlineStep>,
     /// The number of events that were read.
     pub(crate) events: usize,
     /// The commands that workflows have reached, and when each was first reached.
@@ -83,6 +84,16 @@ pub(crate) struct CallEntry {
     pub(crate) may_have_refused: bool,
     /// When a task function was called with its arguments.
     pub(crate) runs: Vec<Tick>,
+}
+
+/// One task of an inline step. It has no record and no events.
+#[derive(Debug)]
+pub(crate) struct InlineStep {
+    pub(crate) workflow: TaskId,
+    /// When its function was called.
+    pub(crate) runs: Vec<Tick>,
+    /// The runs whose results a later step has depended on.
+    pub(crate) used_runs: BTreeSet<Tick>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -353,7 +364,8 @@ impl Ledger {
     pub(crate) fn progress(&self) -> usize {
         let ends = self.tasks.values().flat_map(TaskEntry::ends).count();
         let runs = self.calls.values().filter(|call| !call.function.is_workflow()).map(|call| call.runs.len());
-        self.tasks.len() + self.reached.len() + ends + runs.sum::<usize>()
+        let inline_runs = self.inline_steps.values().map(|step| step.runs.len());
+        self.tasks.len() + self.reached.len() + ends + runs.chain(inline_runs).sum::<usize>()
     }
 }
 

@@ -29,6 +29,22 @@ fn generated_sagas_keep_the_promises() {
 }
 
 #[test]
+fn generated_inline_steps_keep_the_promises() {
+    let threads = std::thread::available_parallelism().map_or(1, Into::into);
+    let seeds = first_seed()..first_seed() + cases(8);
+    search::search(generate::scenario_with_inline_steps, platform::simulated::run, seeds, threads);
+}
+
+#[test]
+#[cfg(feature = "standard")]
+fn generated_inline_steps_keep_the_promises_on_servers() {
+    use platform::{postgres, real_time, redis};
+    for runner in [real_time::run::<redis::Redis>, real_time::run::<postgres::Postgres>] {
+        search::search(generate::scenario_with_inline_steps, runner, first_seed()..first_seed() + cases(1), 1);
+    }
+}
+
+#[test]
 #[cfg_attr(not(feature = "standard"), ignore = "the basic tier needs no server")]
 fn generated_scenarios_keep_the_promises_on_redis() {
     search::search(

@@ -196,6 +196,8 @@ parts! {
     /// A part of a workflow function.
     pub(crate) enum Command {
         Step(Call),
+        /// An inline step with this number of tasks.
+        Inline(Behaviour, u8),
         /// A step, and the call that undoes it if it has started. That call has as many tasks as the step.
         Compensated(Call, Call),
         /// The same with `compensate_with`, so the step must have succeeded.
@@ -500,7 +502,7 @@ impl Function {
     }
 
     /// Returns all commands of a workflow, including the nested ones.
-    fn commands(&self) -> Vec<&Command> {
+    pub(crate) fn commands(&self) -> Vec<&Command> {
         if let Kind::Workflow(body) = &self.kind { flatten(body) } else { Vec::new() }
     }
 }
@@ -644,7 +646,7 @@ impl Scenario {
                     | Command::Compensated(call, _)
                     | Command::CompensatedWith(call, _),
                 ) => functions.iter().filter(|function| function.id == call.0).count() == 2,
-                first => matches!(first, Some(Command::Sleep(_) | Command::Receive(_))),
+                first => matches!(first, Some(Command::Sleep(_) | Command::Receive(_) | Command::Inline(..))),
             };
         self.functions.iter().flat_map(Function::commands).any(|command| {
             matches!(command, Command::UnbiasedRace(one, other) if !begins_by_waiting(one) || !begins_by_waiting(other))

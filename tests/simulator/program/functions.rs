@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use dtq::prelude::*;
 use dtq::types::{ErrorKind, Metadata};
-use dtq::{AttemptOutcome, HistoryEvent, HistoryEventKind, HistoryEventState, Next};
+use dtq::{AttemptOutcome, HistoryEvent, HistoryEventKind, HistoryEventState, Next, Task};
 use tokio_util::sync::CancellationToken;
 
+use super::inline::inline_step;
 use super::workflow::DECLARED;
 use super::{Arc, Input, Run, Witnessed, function_named, identify};
 use crate::ledger::{CallEntry, Mismatch, Origin, Reply};
@@ -14,7 +15,7 @@ use crate::platform::transaction::Transaction;
 use crate::promises::Promise;
 use crate::scenario::{Behaviour, Function, Kind, Queue, TaskOption, Version};
 
-type Returned = Result<String, TaskError>;
+pub(super) type Returned = Result<String, TaskError>;
 
 /// A function that returns a `Result` cannot drop its task, so the middleware does that if it sees this error.
 const DROP: &str = "drop this task";
@@ -132,7 +133,13 @@ impl Process {
     }
 
     /// Does the part of a behaviour that takes time or uses the context.
-    async fn work(&self, ctx: &Context, key: u8, input: &Input, is_first_run: bool) -> Result<(), TaskError> {
+    pub(super) async fn work(
+        &self,
+        ctx: &Context,
+        key: u8,
+        input: &Input,
+        is_first_run: bool,
+    ) -> Result<(), TaskError> {
         let sleep = |millis| tokio::time::sleep(Duration::from_millis(millis) / self.run.speed);
         match input.behaviour {
             Some(Behaviour::Work(millis)) => tokio::select! {
@@ -179,7 +186,7 @@ impl Process {
     }
 
     /// Returns the outcome of a behaviour. `result` identifies the task.
-    fn outcome(&self, behaviour: Option<Behaviour>, is_first_run: bool, result: String) -> Returned {
+    pub(super) fn outcome(&self, behaviour: Option<Behaviour>, is_first_run: bool, result: String) -> Returned {
         let delay = Duration::from_secs(2);
         if self.run.ledger().is_service_down {
             return Err("the service is down".into());
@@ -233,6 +240,9 @@ impl Process {
 
     /// The middleware of each worker. It records which task belongs to which call, and how attempts end.
     pub(super) async fn observe(self, ctx: Context, next: Next) -> AttemptOutcome {
+        if ctx.task() == inline_step::DEF.name {
+            return drop_if_asked(next.run().await);
+        }
         let id = ctx.task_id();
         let label = identify(&mut self.run.ledger(), id, ctx.task(), next.arguments(), ctx.metadata());
         self.run.ledger().note_attempt(id);

@@ -5,6 +5,7 @@
 
 mod calls;
 mod functions;
+mod inline;
 pub(crate) mod names;
 mod workflow;
 
@@ -132,7 +133,7 @@ impl Run {
     /// Returns the application of a worker. A task that crashes the worker cancels `exit`.
     pub(crate) fn app(self: &Arc<Self>, version: Version, exit: CancellationToken, witnessed: Witnessed) -> App {
         let mut app = App::new();
-        app.only_registered();
+        app.only_registered().register::<inline::inline_step>();
         let program = self.program(version);
         for Definition { function, def, has_added_argument } in &program.tasks {
             match (&function.kind, version) {

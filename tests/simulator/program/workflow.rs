@@ -12,9 +12,11 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
 use super::functions::{ON_PURPOSE, asynchronous};
+use super::inline::{DEPENDS_ON, inline_step, parse_result};
 use super::{Definition, Input, Prepared, Run, names};
 use crate::ledger::{Label, Origin, Role, StepResult, TRY};
-use crate::scenario::{Call, CallOption, Change, Command, Kind, Mode, Version};
+use crate::promises::Promise;
+use crate::scenario::{Behaviour, Call, CallOption, Change, Command, Kind, Mode, Version};
 
 /// The metadata of a call has room for this many decisions, and as many declarations.
 const MAX_LISTED: usize = 8;
@@ -118,6 +120,7 @@ struct State {
     open: Vec<Label>,
     /// `heard:VALUE` for each signal, and `lost:LABEL` for each step with a compensation that has lost a race.
     notes: Vec<String>,
+    latest_inline_result: String,
     has_given_up: bool,
 }
 
@@ -169,6 +172,7 @@ impl Interpreter<'_> {
         self.run.ledger().reach(self.label(path));
         match command {
             Command::Step(call) => self.step(call, line, path).await?,
+            Command::Inline(behaviour, count) => self.inline(*behaviour, *count, line, path).await?,
             Command::Compensated(call, undo) => self.undoable(call, undo, EventKind::Started, line, path).await?,
             Command::CompensatedWith(call, undo) => self.undoable(call, undo, EventKind::Succeeded, line, path).await?,
             Command::Pivot(call) => self.pivot(call, line, path).await?,
@@ -333,6 +337,27 @@ impl Interpreter<'_> {
             None => vec![self.start(&step, line, path).await],
         };
         self.receive(&step, &results)
+    }
+
+    async fn inline(&self, behaviour: Behaviour, count: u8, line: usize, path: &str) -> Result<(), Failed> {
+        let flow = self.flow;
+        let labels = Vec::from_iter((0..count).map(|part| format!("{}#{part}", self.label(path))));
+        let earlier = self.state.lock().unwrap().latest_inline_result.clone();
+        let results = if let [label] = &labels[..] {
+            let call = inline_step::enqueue(flow.id().clone(), label.clone(), behaviour).meta(DEPENDS_ON, earlier);
+            vec![on_line!(line, flow.run(call), flow.run(call), flow.run(call)).await]
+        } else {
+            let arguments = labels.iter().map(|label| (flow.id().clone(), label.clone(), behaviour));
+            flow.run_many(inline_step::enqueue_many(arguments).meta(DEPENDS_ON, earlier)).await
+        };
+        for (label, result) in labels.iter().zip(results) {
+            let result = result.map_err(|_| Failed)?;
+            if parse_result(&result).is_none_or(|(performer, _)| performer != label) {
+                self.run.ledger().report(Promise::ResultsBelongToTheirCall, format!("{label} got `{result}`"));
+            }
+            self.state.lock().unwrap().latest_inline_result = result;
+        }
+        Ok(())
     }
 
     async fn pivot(&self, call: &Call, line: usize, path: &str) -> Result<(), Failed> {

@@ -4,6 +4,7 @@
 mod cancellation;
 mod changes;
 mod fates;
+mod inline;
 mod limits;
 mod listing;
 mod order;
@@ -91,6 +92,8 @@ pub(crate) enum Promise {
     SafeCodeIsNeverBlocked,
     /// Every replay gives a step that has succeeded the same result, also after a requeue.
     SucceededStepsKeepTheirResult,
+    /// The result of an inline step is stored before a step that depends on it starts, so that no crash replaces it.
+    UsedResultsAreDurable,
     /// Whichever branch of a race is polled first, a replay has the effects of the live run, or is blocked.
     PollingOrderDecidesNothing,
     /// No requeue without force runs a step after a fallback or an `on_failure` task has made up for its failure.
@@ -200,6 +203,7 @@ pub(crate) fn check_at_end(run: &Run) {
         order::check_replacements,
         cancellation::check,
         workflows::check,
+        inline::check,
         refunds::check,
         sagas::check,
     ];

@@ -123,7 +123,7 @@ pub(crate) fn attribute_to_races(run: &Run) {
     let blocked: Vec<_> = blocked.map(|found| found.message.clone()).collect();
     ledger.violations.retain_mut(|Violation { promise, detail }| match promise {
         CheckedDeploymentRuns => !blocked.iter().any(|message| detail.ends_with(message)),
-        DecisionsAreFinal | SucceededStepsKeepTheirResult => {
+        DecisionsAreFinal | SucceededStepsKeepTheirResult | UsedResultsAreDurable => {
             *promise = PollingOrderDecidesNothing;
             !run.scenario.tosses_coin()
         }

@@ -36,7 +36,7 @@ pub(crate) fn register(app: &mut App, features: &[Feature]) {
             Feature::Batches => app.register::<batched>(),
             Feature::Debounce => app.register::<debounced>(),
             Feature::Checkpoints => app.register::<resumed>(),
-            Feature::Workflows => workflows::register(app).register::<needs_file>(),
+            Feature::Workflows => workflows::register(app).register::<needs_file>().register::<inline_work>(),
             Feature::Schedules => app.register::<tick>().register::<tock>().register::<nightly>(),
             Feature::Streams => app.subscribe::<on_entry>(),
             Feature::Claiming => app.subscribe::<on_claimed_entry>(),
@@ -119,6 +119,13 @@ pub(crate) async fn work(ctx: &Context, #[state] ledger: &Ledger, job: Job) -> R
         }
     }
     Ok(token)
+}
+
+#[dtq::task(inline, backoff = fixed("100ms"))]
+pub(crate) async fn inline_work(ctx: &Context, #[state] ledger: &Ledger, job: Job) -> Result<String, TaskError> {
+    let mut execution = ledger.begin(ctx, &job.key);
+    pause(job.millis).await;
+    job.finish(ctx, &mut execution)
 }
 
 /// Writes the token together with the task's success. The execution ends before the commit, which is its settlement.

@@ -55,8 +55,8 @@ impl Workflow<'_> {
         ensure!(status == Status::Succeeded || is_cancelled, "the workflow is {status}");
         ensure!(self.attempts("reminder").is_empty(), "a step ran before it was due");
         match scenario {
-            Scenario::FanOut(_) if is_cancelled => Ok(()),
-            Scenario::FanOut(count) => {
+            Scenario::FanOut(_) | Scenario::Inline(_) if is_cancelled => Ok(()),
+            Scenario::FanOut(count) | Scenario::Inline(count) => {
                 let tokens: Vec<String> = self.result()?;
                 ensure!(tokens.len() == count as usize, "the workflow has {} results", tokens.len());
                 tokens.iter().enumerate().try_for_each(|(n, token)| self.ensure_returned(&n.to_string(), token))

@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use super::{Item, NEVER};
 use crate::database::Database;
-use crate::handlers::{Behavior, Job, needs_file, simple, work};
+use crate::handlers::{Behavior, Job, inline_work, needs_file, simple, work};
 use crate::ledger::{Accepted, Event, Promise};
 use crate::plan::Store;
 use crate::run::{Run, eventually};
@@ -26,6 +26,8 @@ const NUMBER: Signal<Option<u32>> = Signal::new("number");
 pub(crate) enum Scenario {
     /// Calls this many steps in several queues. Some of these workflows are cancelled.
     FanOut(u32),
+    /// The same with inline steps, of which every third fails once.
+    Inline(u32),
     /// A signal and a step race against a timer.
     Race,
     /// Receives this many signals, and continues as new after every second one.
@@ -44,7 +46,7 @@ pub(crate) enum Scenario {
 
 pub(crate) fn register(app: &mut App) -> &mut App {
     app.register::<fan_out>().register::<race>().register::<tally>().register::<booking>();
-    app.register::<repair>().register::<requeued>().register::<sharing>()
+    app.register::<repair>().register::<requeued>().register::<sharing>().register::<inline>()
 }
 
 /// The key of a workflow, and the options of its steps.
@@ -80,6 +82,21 @@ impl Steps {
 async fn fan_out(flow: &Flow, steps: Steps, count: u32) -> Result<Vec<String>, TaskError> {
     let step =
         |n: u32| flow.run(steps.call(&n.to_string()).queue(["main", "other", steps.queue.as_str()][n as usize % 3]));
+    let mut tokens = try_join_all((0..count / 2).map(step)).await?;
+    for n in count / 2..count {
+        tokens.push(step(n).await?);
+    }
+    Ok(tokens)
+}
+
+/// Like `fan_out`, with inline steps.
+#[dtq::task]
+async fn inline(flow: &Flow, steps: Steps, count: u32) -> Result<Vec<String>, TaskError> {
+    let step = |n: u32| {
+        let behavior = if n % 3 == 2 { Behavior::Fails(1) } else { Behavior::Succeeds };
+        let call = inline_work::enqueue(Job { key: steps.key_of(&n.to_string()), millis: 80, behavior });
+        flow.run(call.max_attempts(steps.max_attempts).max_crashes(steps.max_crashes))
+    };
     let mut tokens = try_join_all((0..count / 2).map(step)).await?;
     for n in count / 2..count {
         tokens.push(step(n).await?);
@@ -167,8 +184,18 @@ impl Run {
     pub(super) async fn start_workflows(&self, item: &Item) -> anyhow::Result<()> {
         use Scenario::*;
         let count = item.variant + 1;
-        let scenarios =
-            [FanOut(count), Race, Race, Tally(count + 2), Booking, Compensation, Repair, Requeue, SharedStep];
+        let scenarios = [
+            FanOut(count),
+            Inline(count + 2),
+            Race,
+            Race,
+            Tally(count + 2),
+            Booking,
+            Compensation,
+            Repair,
+            Requeue,
+            SharedStep,
+        ];
         let plays =
             scenarios.into_iter().enumerate().map(|(n, scenario)| self.play(scenario, format!("{}.{n}", item.key)));
         let started = try_join_all(plays).await?;
@@ -186,6 +213,7 @@ impl Run {
         let steps = || steps.clone();
         let accepted = match scenario {
             Scenario::FanOut(count) => self.begin(&key, scenario, || fan_out::enqueue(steps(), count)).await?,
+            Scenario::Inline(count) => self.begin(&key, scenario, || inline::enqueue(steps(), count)).await?,
             Scenario::Race => self.begin(&key, scenario, || race::enqueue(steps(), coin, review, deadline)).await?,
             Scenario::Tally(_) => self.begin(&key, scenario, || tally::enqueue(steps(), Vec::new())).await?,
             Scenario::Booking => self.begin(&key, scenario, || booking::enqueue(steps(), deadline / 2)).await?,
@@ -199,7 +227,9 @@ impl Run {
         };
         let id = &accepted.id;
         match scenario {
-            Scenario::FanOut(_) if rng.u8(..4) == 0 => self.caller().cancel(&accepted, soon / 8).await?,
+            Scenario::FanOut(_) | Scenario::Inline(_) if rng.u8(..4) == 0 => {
+                self.caller().cancel(&accepted, soon / 8).await?
+            }
             Scenario::Booking => self.caller().cancel(&accepted, soon).await?,
             Scenario::Race => {
                 sleep(soon).await;

@@ -1,0 +1,47 @@
+//! The function of all inline steps.
+
+use std::collections::BTreeSet;
+
+use dtq::prelude::*;
+
+use super::Input;
+use super::functions::{Process, Returned};
+use crate::ledger::{InlineStep, Label, Tick};
+use crate::scenario::Behaviour;
+
+/// The key in a step's metadata of the latest result that its workflow has received from an inline step.
+pub(super) const DEPENDS_ON: &str = "depends_on";
+
+/// Returns its label and the tick of this run.
+#[dtq::task(inline, max_attempts = 3, backoff = fixed("1s"), timeout = "30s")]
+pub(super) async fn inline_step(
+    ctx: &Context,
+    #[state] process: &Process,
+    workflow: TaskId,
+    label: Label,
+    behaviour: Behaviour,
+) -> Returned {
+    let (now, is_first_run) = {
+        let mut ledger = process.run.ledger();
+        let now = ledger.note(format!("{label} runs inline"));
+        if let Some((earlier, run)) = ctx.metadata().get(DEPENDS_ON).and_then(parse_result) {
+            ledger.inline_steps.get_mut(earlier).expect("a result comes from a run").used_runs.insert(run);
+        }
+        let new = InlineStep { workflow, runs: Vec::new(), used_runs: BTreeSet::new() };
+        let runs = &mut ledger.inline_steps.entry(label.clone()).or_insert(new).runs;
+        runs.push(now);
+        (now, runs.len() == 1)
+    };
+    process.work(ctx, 0, &Input { behaviour: Some(behaviour), ..Input::default() }, is_first_run).await?;
+    let returned = process.outcome(Some(behaviour), is_first_run, format!("{label} {now}"));
+    if process.exit.is_cancelled() {
+        return std::future::pending().await;
+    }
+    returned
+}
+
+/// Returns the label and the run in a result.
+pub(super) fn parse_result(result: &str) -> Option<(&str, Tick)> {
+    let (label, run) = result.split_once(' ')?;
+    Some((label, run.parse().ok()?))
+}
