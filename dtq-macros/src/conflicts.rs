@@ -90,6 +90,8 @@ pub(crate) fn check_workflow(function: &Function, params: &[Param], errors: &mut
 fn check_inline(function: &Function, params: &[Param], settings: &[Entry], errors: &mut Errors) {
     const NEEDS_QUEUE: &[&str] = &[
         "queue",
+        "priority",
+        "retention",
         "ttl",
         "concurrency",
         "rate",

@@ -7,7 +7,7 @@ async fn limited() {}
 fn blocking() {}
 
 #[dtq::task(inline)]
-async fn child(flow: &Flow) {}
+async fn child(_flow: &Flow) {}
 
 #[dtq::task(inline = true)]
 async fn with_value() {}

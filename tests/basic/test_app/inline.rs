@@ -27,3 +27,19 @@ async fn a_mock_replaces_the_function(t: &TestApp) {
     masks::enqueue(Secret::new(String::new())).await.unwrap();
     assert_eq!(t.drain().await.results::<masks>(), ["mocked"]);
 }
+
+#[dtq::task(inline)]
+async fn doubles(number: u32) -> u32 {
+    2 * number
+}
+
+#[dtq::task]
+async fn doubles_all(flow: &Flow, count: u32) -> usize {
+    flow.run_many(doubles::enqueue_many(0..count)).await.into_iter().flatten().count()
+}
+
+#[dtq::test]
+async fn steps_with_more_tasks_than_slots_finish(t: &TestApp) {
+    doubles_all::enqueue_many([200, 200]).await.unwrap();
+    assert_eq!(t.drain().await.results::<doubles_all>(), [200, 200]);
+}

@@ -299,7 +299,7 @@ async fn a_charge_that_stays_when_an_inline_step_fails_or_is_cancelled() {
         let report = t.run_to_end().await;
         let is_booked = handle.result(Duration::ZERO).await.is_ok();
         let has_reached_step = !report.attempts_of::<reserve_inline>().is_empty();
-        assert!(is_booked || !has_reached_step || fake.count("refund") == 1);
+        assert!(fake.count("refund") == 1 || is_booked || !has_reached_step);
     };
     for options in [|| Interruptions::new().fail_steps(), || Interruptions::new().cancel_workflows()] {
         options().run(async |t| test(t, true).await).await;

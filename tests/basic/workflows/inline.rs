@@ -112,9 +112,10 @@ async fn a_backoff_waits_in_the_store_and_the_page_keeps_the_last_attempt(w: &Wo
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
     let handle = flow_inline_flaky::enqueue(2).on(&fixture.client).await.unwrap();
-    waits_for(&handle, "inline_flaky").await;
+    let record = fixture.reaches(&handle, Status::Retrying).await;
+    assert_eq!(record.last_failure().unwrap().message, "step `inline_flaky`: not yet");
     let step = steps(&fixture, handle.id()).await.remove(1);
-    assert_eq!((step.state, step.due_at), (HistoryEventState::Open, w.record(handle.id()).await.due_at));
+    assert!(step.state == HistoryEventState::Open && step.due_at <= record.due_at);
     assert!(step.due_at.unwrap() >= w.now().plus(HOUR / 2));
 
     assert_eq!(fixture.runs_out(&handle).await.status, Status::Succeeded);
@@ -123,6 +124,46 @@ async fn a_backoff_waits_in_the_store_and_the_page_keeps_the_last_attempt(w: &Wo
     let failures = Vec::from_iter(attempts.iter().map(|attempt| (attempt.number, attempt.failure.message.as_str())));
     assert_eq!(failures, [(1, "not yet"), (2, "not yet")]);
     assert_eq!(page(&handle).await, ["text 3"]);
+    worker.stop().await;
+}
+
+async fn an_operator_can_end_a_backoff(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_inline_flaky::enqueue(1).on(&fixture.client).await.unwrap();
+    fixture.reaches(&handle, Status::Retrying).await;
+    assert_eq!(fixture.client.run_now(handle.id(), "").await.unwrap(), ActionOutcome::Done);
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), 2);
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn flow_inline_flaky_race(flow: &Flow, seconds: u64, awaits_signal: bool) -> String {
+    dtq::select! {
+        _ = flow.run(inline_flaky::enqueue(1)) => "step".into(),
+        () = flow.sleep(Duration::from_secs(seconds)) => "timer".into(),
+        () = async { if awaits_signal { flow.signal(GO).await } else { flow.sleep(2 * HOUR).await } } => "signal".into(),
+    }
+}
+
+async fn a_backoff_delays_neither_a_timer_nor_a_signal_nor_a_cancellation(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let start = async |seconds, signal| flow_inline_flaky_race::enqueue(seconds, signal).on(&fixture.client).await;
+    let timed = start(600, false).await.unwrap();
+    let signalled = start(7200, true).await.unwrap();
+    let cancelled = start(7200, false).await.unwrap();
+    for (handle, status) in [(&timed, Status::Retrying), (&signalled, Status::Waiting), (&cancelled, Status::Retrying)]
+    {
+        fixture.reaches(handle, status).await;
+    }
+    signalled.signal(GO, ()).await.unwrap();
+    assert_eq!(signalled.result(TIMEOUT).await.unwrap(), "signal");
+    cancelled.cancel("").await.unwrap();
+    fixture.reaches(&cancelled, Status::Cancelled).await;
+    w.advance(HOUR / 4);
+    assert_eq!(timed.result(TIMEOUT).await.unwrap(), "timer");
+    assert_eq!(fixture.probe.notes(), ["attempt 1"; 3]);
     worker.stop().await;
 }
 
@@ -432,6 +473,29 @@ async fn what_needs_a_queue_blocks_the_workflow_and_repeats_nothing(w: &World) {
     worker.stop().await;
 }
 
+#[dtq::task(inline)]
+async fn inline_finishes_anyway(ctx: &Context) {
+    ctx.log("whole");
+    ctx.cancelled().await;
+}
+
+#[dtq::task]
+async fn flow_inline_blocked_meanwhile(flow: &Flow) {
+    let step = flow.run(inline_finishes_anyway::enqueue());
+    flow.run(inline_note::enqueue("before".into())).await.unwrap();
+    let _ = tokio::join!(step, flow.run(inline_note::enqueue("refused".into()).delay(HOUR)));
+}
+
+async fn a_step_that_succeeds_while_its_workflow_is_stopped_keeps_its_text(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_inline_blocked_meanwhile::enqueue().on(&fixture.client).await.unwrap();
+    blocked(&handle).await;
+    assert_eq!(states(&fixture, &handle, HistoryEventKind::Step).await, [HistoryEventState::Done; 2]);
+    assert_eq!(log(&handle).await, ["whole"]);
+    worker.stop().await;
+}
+
 /// A step that fails in its first attempt, in a version with or without the option. It is not registered at link time.
 struct Toggled<const INLINE: bool>;
 
@@ -523,6 +587,9 @@ async fn the_option_can_be_added_and_removed_while_a_step_is_retrying(w: &World)
 on_all_stores! {
     a_step_costs_one_write_and_stores_no_arguments,
     a_backoff_waits_in_the_store_and_the_page_keeps_the_last_attempt,
+    an_operator_can_end_a_backoff,
+    a_step_that_succeeds_while_its_workflow_is_stopped_keeps_its_text,
+    a_backoff_delays_neither_a_timer_nor_a_signal_nor_a_cancellation,
     the_last_error_reaches_the_function_and_a_requeue_repeats_only_that_step,
     a_step_has_its_timeout,
     steps_run_side_by_side_with_each_other_and_with_queued_ones,

@@ -6,10 +6,13 @@ use std::sync::Arc;
 use dtq_core::store::Transition;
 use dtq_core::types::{NewTask, TaskId};
 use futures_util::future::BoxFuture;
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::context::inline::InlineAttempt;
+
+/// One of the worker's slots. Dropping it frees the slot.
+pub(crate) type InlineSlot = Box<dyn Send + Sync>;
 
 /// The worker's side of one attempt of a workflow.
 pub(crate) trait InlineHost: Send + Sync + Debug {
@@ -23,7 +26,7 @@ pub(crate) trait InlineHost: Send + Sync + Debug {
     fn may_start(&self) -> BoxFuture<'_, bool>;
 
     /// Takes a slot, unless all are busy.
-    fn acquire_slot(&self) -> BoxFuture<'_, Option<OwnedSemaphorePermit>>;
+    fn acquire_slot(&self) -> BoxFuture<'_, Option<InlineSlot>>;
 
     /// Runs the attempt of an inline step in a new Tokio task.
     fn start(&self, step: InlineCall);
@@ -37,7 +40,7 @@ pub(crate) struct InlineCall {
     pub(crate) attempt: Arc<InlineAttempt>,
     pub(crate) task: NewTask,
     pub(crate) token: CancellationToken,
-    pub(crate) slot: OwnedSemaphorePermit,
+    pub(crate) slot: InlineSlot,
     pub(crate) ends: mpsc::UnboundedSender<InlineEnd>,
 }
 
@@ -45,5 +48,5 @@ pub(crate) struct InlineCall {
 pub(crate) struct InlineEnd {
     pub(crate) step: TaskId,
     pub(crate) transition: Transition,
-    pub(crate) slot: Option<OwnedSemaphorePermit>,
+    pub(crate) slot: Option<InlineSlot>,
 }

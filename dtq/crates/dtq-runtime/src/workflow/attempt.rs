@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use super::errors::Stop;
 use super::execution::{Execution, KeyedCall, Next};
 use super::function::{EntryPoint, Program};
-use super::inline::InlineSteps;
+use super::inline::{self, InlineSteps};
 use super::journal::{CommandTasks, Entry, Journal, Number, Progress, Requeue};
 use super::runtime::Runtime;
 use super::saga::Ending;
@@ -51,8 +51,9 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(600);
 
 /// How often an attempt with running inline steps reads the history, while anything else can resume the function.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The shortest time between two such reads.
 const MIN_PAUSE: Duration = Duration::from_millis(10);
-/// How long an attempt starts inline steps without asking the store whether it still may.
+/// How long an attempt starts inline steps without reading the history, and without checking for a paused queue.
 const MAX_UNCHECKED: Duration = Duration::from_secs(1);
 /// The operation that a worker reports if the calls for running inline steps keep failing.
 const RECORD_STEPS: &str = "record inline steps";
@@ -107,7 +108,7 @@ enum Abort {
     /// [`StepStore::advance`](dtq_core::store::StepStore::advance).
     Refused,
     /// Something has happened while inline steps ran that only a new attempt can handle, such as the deadline.
-    Restart,
+    Outdated,
 }
 
 impl From<Stop> for Abort {
@@ -151,7 +152,7 @@ impl Attempt<'_> {
             }
             Abort::Stop(Stop::Failed(reason)) => AttemptOutcome::Failed(Failure::new(ErrorKind::Permanent, reason)),
             Abort::Store(error) => retry(ErrorKind::Error, error.to_string(), None),
-            Abort::Refused | Abort::Restart => AttemptOutcome::Snooze(Duration::ZERO),
+            Abort::Refused | Abort::Outdated => AttemptOutcome::Snooze(Duration::ZERO),
         })
     }
 
@@ -234,7 +235,7 @@ impl Attempt<'_> {
         self.call_store(|| self.store.history(&self.program.id, cursor)).await
     }
 
-    /// Once inline steps have begun, a call outlasts an outage, because their work would otherwise be repeated.
+    /// Once inline steps have begun, repeats a call until the store replies. An error would lose their results.
     async fn call_store<T, F>(&self, call: impl Fn() -> F) -> Result<T, StoreError>
     where
         F: Future<Output = Result<T, StoreError>>,
@@ -306,24 +307,28 @@ impl Attempt<'_> {
     /// ends.
     async fn drive(&mut self, mut execution: Box<Execution>, mut next: Next) -> Result<AttemptOutcome, Abort> {
         let (mut is_permitted, mut checked_at) = (true, Instant::now());
+        self.inline.end_backoffs_on_request(&mut execution);
         loop {
             while let Some((command, reason)) = self.prepare_calls(&mut execution).await? {
                 execution.reject(command, reason)?;
                 // The workflow resumes at once, to continue with its cleanups.
                 next = Next::Wait { until: Some(execution.journal.now), waits_for: String::new() };
             }
-            let may_start = is_permitted && self.may_start_inline(&execution.journal);
-            let calls = if may_start { self.inline.prepare(&mut execution).await? } else { Vec::new() };
+            let runs_inline = is_permitted && self.may_start_inline(&execution.journal);
+            let mut calls = if runs_inline { self.inline.prepare(&mut execution).await? } else { Vec::new() };
+            for call in &mut calls {
+                Client::current()?.complete_metadata(std::slice::from_mut(&mut call.task));
+            }
             let stored = self.store_progress(&mut execution, &next).await;
             self.start_inline(calls, stored.is_ok(), &execution.journal);
             stored?;
 
-            let Next::Wait { until: timer, .. } = next else { return self.finish(execution, next, may_start).await };
+            let Next::Wait { until: timer, .. } = next else { return self.finish(execution, next, runs_inline).await };
             let journal = &execution.journal;
             // Only a read can fire such a timer, and that costs less than a suspension.
             let has_due_timer = journal.is_stale && timer.is_some_and(|timer| timer <= journal.now);
             if self.inline.is_idle() && !has_due_timer {
-                return self.finish(execution, next, may_start).await;
+                return self.finish(execution, next, runs_inline).await;
             }
 
             let must_read = self.wait_for_event(&mut execution, timer).await;
@@ -367,8 +372,7 @@ impl Attempt<'_> {
     async fn wait_for_event(&mut self, execution: &mut Execution, timer: Option<Timestamp>) -> bool {
         let journal = &execution.journal;
         let is_cancelled = self.ctx.is_cancelled();
-        let expects_entries =
-            execution.mailbox.awaits_signal() || journal.tasks.values().any(CommandTasks::is_in_store);
+        let expects_entries = execution.awaits_store();
         // A step that is due but has not started is waiting for a slot.
         let (overdue, retries): (Vec<_>, _) =
             execution.waiting_inline().map(|(.., due)| due).partition(|due| *due <= journal.now);
@@ -381,8 +385,12 @@ impl Attempt<'_> {
         let pause = pauses.min().unwrap_or(Duration::MAX).max(least);
         tokio::select! {
             biased;
-            // A backoff counts from the store's time.
-            () = self.inline.wait() => expects_entries || !self.inline.has_only_results() || self.runtime.is_check(),
+            () = self.inline.wait() => {
+                let has_due_timer = timer.is_some_and(|timer| timer <= journal.estimate_now());
+                // The due time of a retry is computed from the store's clock.
+                let needs_clock = has_due_timer || !self.inline.has_only_results();
+                expects_entries || needs_clock || self.runtime.is_check()
+            }
             () = self.ctx.cancelled(), if !is_cancelled => true,
             () = tokio::time::sleep(pause) => true,
         }
@@ -396,7 +404,7 @@ impl Attempt<'_> {
             let history = self.read_after(&journal.cursor).await?;
             // If nobody has cancelled the workflow, the worker has lost its lease.
             if !self.continues_with(journal, history) || is_cancelled && journal.cancellation.is_none() {
-                return Err(Abort::Restart);
+                return Err(Abort::Outdated);
             }
         } else {
             journal.now = journal.estimate_now();
@@ -460,28 +468,19 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    /// Suspends, continues or ends a workflow whose progress is stored. `has_tried_inline` is true if a due inline step
-    /// can only have lacked a slot.
+    /// Suspends, continues or ends a workflow whose progress is stored. `runs_inline` is false if the attempt no longer
+    /// tries to start inline steps.
     async fn finish(
         &self,
         mut execution: Box<Execution>,
         next: Next,
-        has_tried_inline: bool,
+        runs_inline: bool,
     ) -> Result<AttemptOutcome, Abort> {
         match next {
             Next::Wait { until, waits_for } => {
-                let Journal { now, wakes, writes, .. } = execution.journal;
-                let deadline = execution.journal.deadline(self.ctx.policy().timeout);
-                let inline = execution.waiting_inline().map(|(.., due)| due).min();
-                let lacks_slot = has_tried_inline && inline.is_some_and(|due| due <= now);
-                let inline = inline.map(|due| due.max(execution.journal.read_time()));
-                let until = [until, deadline, inline, self.next_offer(&execution.journal)].into_iter().flatten().min();
+                let transition = self.transition_to_wait(&execution, until, waits_for, runs_inline);
                 self.runtime.put(execution);
-                Ok(suspend(if lacks_slot {
-                    Transition::Yield
-                } else {
-                    Transition::Suspend(Suspension { until, wakes, writes, waits_for })
-                }))
+                Ok(suspend(transition))
             }
             Next::Continue(payload) => self.continue_as_new(&mut execution.journal, payload).await,
             Next::End(outcome) => {
@@ -494,6 +493,34 @@ impl Attempt<'_> {
                 }
                 Ok(outcome)
             }
+        }
+    }
+
+    /// Returns how a workflow waits in the store.
+    fn transition_to_wait(
+        &self,
+        execution: &Execution,
+        timer: Option<Timestamp>,
+        waits_for: String,
+        runs_inline: bool,
+    ) -> Transition {
+        let journal @ &Journal { now, wakes, writes, .. } = &execution.journal;
+        let mut step_due = execution.waiting_inline().map(|(.., due)| due.max(journal.read_time())).min();
+        let lacks_slot = runs_inline && step_due.is_some_and(|due| due <= now);
+        if lacks_slot && journal.cancellation.is_none() {
+            return Transition::Yield;
+        } else if lacks_slot {
+            // The cancellation came too late, but the store would resume the workflow at once.
+            step_due = Some(now.plus(POLL_INTERVAL));
+        }
+
+        let (deadline, offer) = (journal.deadline(self.ctx.policy().timeout), self.next_offer(journal));
+        let until = [timer, deadline, step_due, offer].into_iter().flatten().min();
+        // A retry shows the error to operators, but nothing ends it early.
+        let waits_only_for_time = !execution.awaits_store() && offer.is_none();
+        match inline::pending_failure(execution).zip(until).filter(|_| waits_only_for_time) {
+            Some((failure, until)) => Transition::Retry { delay: until.since(now), failure },
+            None => Transition::Suspend(Suspension { until, wakes, writes, waits_for }),
         }
     }
 

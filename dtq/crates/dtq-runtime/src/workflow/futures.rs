@@ -93,7 +93,7 @@ impl Issued {
         })
     }
 
-    /// Returns true if its tasks run inline. A step that was recorded before its task got the option may not be able to.
+    /// Returns true if its tasks run inline. A step that was recorded before its task got the option may need a queue.
     pub(super) fn runs_inline(&self) -> bool {
         self.is_inline && self.queued_feature().is_none()
     }
@@ -115,8 +115,10 @@ impl Issued {
         features.into_iter().find_map(|(is_used, feature)| is_used.then_some(feature))
     }
 
+    /// The arguments of an inline step are not stored, so they have no size limit.
     fn limits(&self) -> ClientLimits {
-        ClientLimits::default().max_payload(max_payload(self.runs_inline()))
+        let limits = ClientLimits::default();
+        if self.runs_inline() { limits.max_payload(usize::MAX) } else { limits }
     }
 
     /// Returns the tasks of the cleanup that it declares, if they are known by now.
@@ -151,11 +153,6 @@ impl Issued {
     pub(super) fn source_line(&self) -> String {
         format!("{}:{}", self.source.file(), self.source.line())
     }
-}
-
-/// Returns the limit on the arguments of a call, in bytes. Those of an inline step are not stored.
-pub(super) fn max_payload(is_inline: bool) -> usize {
-    if is_inline { usize::MAX } else { ClientLimits::default().max_payload }
 }
 
 fn check_task(task: &NewTask, is_step: bool, limits: &ClientLimits) -> Result<(), String> {

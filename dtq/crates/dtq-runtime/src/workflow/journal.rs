@@ -23,7 +23,7 @@ use super::commands::Command;
 use super::deadline::{REASON, REASON_IF_NEVER_STARTED};
 use super::errors::{StepError, Stop};
 use super::futures::Issued;
-use super::inline::events::{InlineAttempts, InlineEntry, Key};
+use super::inline::events::{InlineEntry, InlineState, Key};
 use super::saga::{Cleanup, CleanupRun, Ending, Saga};
 use crate::secret::{Secret, decoding};
 
@@ -289,7 +289,7 @@ pub(super) struct CommandTasks {
     /// The name of the task.
     pub(super) task: String,
     /// The parts that have started inline. They do not count as enqueued.
-    pub(super) inline: BTreeMap<u32, InlineAttempts>,
+    pub(super) inline: BTreeMap<u32, InlineState>,
     /// Those of them whose latest attempt has not ended.
     pub(super) running_inline: BTreeSet<u32>,
     /// Where the history has the latest end.
@@ -607,7 +607,7 @@ impl Journal {
         self.tasks.get(&command).filter(|tasks| tasks.store_number == store_number).map(|_| command)
     }
 
-    pub(super) fn inline_attempts(&self, (store_number, part): Key) -> Option<&InlineAttempts> {
+    pub(super) fn inline_state(&self, (store_number, part): Key) -> Option<&InlineState> {
         self.tasks.get(&self.command_of(store_number)?)?.inline.get(&part)
     }
 

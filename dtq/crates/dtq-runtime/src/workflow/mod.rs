@@ -173,7 +173,7 @@ impl Flow {
     where
         T::Output: DeserializeOwned,
     {
-        Step(self.step(call.def(), self.step_tasks(call.def(), &call), None, futures::step))
+        Step(self.step(call.def(), self.step_tasks(&call), None, futures::step))
     }
 
     /// Runs many tasks in parallel as one step (fan-out), and returns their results in order once all have finished.
@@ -186,7 +186,7 @@ impl Flow {
         T::Output: DeserializeOwned,
     {
         let parts = u32::try_from(calls.len()).unwrap_or(u32::MAX);
-        let tasks = self.step_tasks(calls.def(), &calls);
+        let tasks = self.step_tasks(&calls);
         Steps { future: self.step(calls.def(), tasks, Some(parts), futures::steps), count: calls.len() }
     }
 
@@ -464,8 +464,9 @@ impl Flow {
         self.or_stop(tasks_of(calls))
     }
 
-    fn step_tasks(&self, def: &TaskDef, calls: &impl Calls) -> Vec<NewTask> {
-        self.or_stop(tasks_within(calls, futures::max_payload(def.inline)))
+    /// The size of a step is checked only if it is enqueued. An earlier version may have run it inline.
+    fn step_tasks(&self, calls: &impl Calls) -> Vec<NewTask> {
+        self.or_stop(tasks_within(calls, usize::MAX))
     }
 
     /// Not generic over the task, so that it is compiled once.

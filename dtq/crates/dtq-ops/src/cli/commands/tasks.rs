@@ -139,6 +139,9 @@ fn details(def: &TaskDef) -> String {
     if def.workflow {
         parts.push("workflow".to_owned());
     }
+    if def.inline {
+        parts.push("inline".to_owned());
+    }
     if let Some(batch) = def.batch {
         parts.push(format!("batch of up to {}", batch.size));
         parts.extend(batch.concurrency.map(|max| format!("batch concurrency {max}")));

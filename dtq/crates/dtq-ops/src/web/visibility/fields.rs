@@ -18,8 +18,8 @@ const TASK: &str = "id task queue status attempt max_attempts priority group enq
 const TASK_DETAILS: &str =
     "parent blocked_by started_at discarded_at superseded_by timeout_ms ttl_ms retention_ms dead_letter";
 const ATTEMPT: &str = "attempt started_at ended_at kind message";
-const HISTORY_EVENT: &str = "number kind name undoes state started_at ended_at due_at task_id is_inline waits_for tasks \
-                             tasks_ended tasks_failed";
+const HISTORY_EVENT: &str = "number kind name undoes state started_at ended_at due_at task_id is_inline waits_for \
+                             tasks tasks_ended tasks_failed";
 const STEP: Visible = scalars(&["id task"]);
 const STEP_ERROR: Visible = scalars(&["task id status message"]);
 

@@ -47,7 +47,7 @@ pub(super) fn conflict(option: &str, def: &TaskDef) -> Option<String> {
         "max_attempts" | "max_crashes" | "concurrency" | "rate" if def.workflow => {
             "it does not apply to a workflow: set it on the tasks that the workflow runs as steps"
         }
-        _ if def.inline && (is_limit && def.has_limits() || option == "ttl" && def.policy.ttl.is_some()) => {
+        _ if def.inline && (is_limit || matches!(option, "priority" | "retention" | "ttl")) => {
             "it needs a task in a queue, but this is an inline step: remove `inline` from its attribute"
         }
         _ if is_limit && !def.aliases.is_empty() => ONE_NAME,

@@ -422,7 +422,7 @@ impl Executor {
         traces::attempt_ended(span, ended.as_ref().and_then(AttemptOutcome::failure));
         worker.counts.ran(delivery, registration.def.name, began.elapsed());
 
-        // Otherwise the slot is free from here on.
+        // The slot is free from here on, unless a plain function has not returned.
         if let Some((slot, returned)) = slot.zip(returned.filter(|returned| !returned.is_cancelled())) {
             let id = lease.task_id.to_string();
             worker.slots.keep_while_hanging(

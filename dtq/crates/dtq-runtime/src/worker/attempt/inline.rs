@@ -16,15 +16,16 @@ use futures_util::future::BoxFuture;
 use tracing::Instrument;
 
 use super::execute::{Executor, Role};
-use crate::handler::inline::{InlineCall, InlineEnd, InlineHost};
+use crate::handler::inline::{InlineCall, InlineEnd, InlineHost, InlineSlot};
 use crate::handler::panics;
 use crate::secret::POSTPONE_DELAY;
 use crate::task::outcome::AttemptOutcome;
 use crate::worker::state::capacity::{RunningPermit, UnsettledPermit};
-use crate::worker::state::slots::Slot;
 
 /// How long a step waits for a slot that a pending claim has reserved.
 const SLOT_PATIENCE: Duration = Duration::from_millis(50);
+/// The attempts of a test must not depend on the speed of its machine.
+const SLOT_PATIENCE_IN_TESTS: Duration = Duration::from_secs(10);
 
 pub(super) struct WorkflowHost {
     executor: Executor,
@@ -69,14 +70,14 @@ impl InlineHost for WorkflowHost {
         Box::pin(async { self.executor.may_start(vec![self.delivery.clone()]).await == [true] })
     }
 
-    fn acquire_slot(&self) -> BoxFuture<'_, Option<RunningPermit>> {
+    fn acquire_slot(&self) -> BoxFuture<'_, Option<InlineSlot>> {
         Box::pin(async {
             let slots = &self.executor.worker.slots;
             if let Some(own) = lock(&self.running).take_if(|permit| Arc::ptr_eq(permit.semaphore(), &slots.free)) {
-                return Some(own);
+                return Some(slots.occupy_inline(own));
             }
-            // The attempts of a test must not depend on the speed of its machine.
-            let patience = if self.executor.inline_attempts.is_some() { Duration::MAX } else { SLOT_PATIENCE };
+            let is_test = self.executor.inline_attempts.is_some();
+            let patience = if is_test { SLOT_PATIENCE_IN_TESTS } else { SLOT_PATIENCE };
             let slot = slots.acquire_unless_busy(patience).await?;
             if lock(&self.running).take().is_some() {
                 *lock(&self.unsettled) = None;
@@ -111,7 +112,6 @@ impl InlineHost for WorkflowHost {
 impl Executor {
     async fn run_inline(self, mut delivery: Delivery, call: InlineCall) {
         let InlineCall { attempt, token, slot, ends, .. } = call;
-        let slot = self.worker.slots.occupy(slot, false, None);
         let transition = if let Some(registration) = self.worker.registry.get(&delivery.task) {
             let def = &registration.def;
             delivery.policy.timeout = delivery.policy.timeout_or(def.policy.timeout);
@@ -140,6 +140,6 @@ impl Executor {
             lock(attempts).push(Settlement { delivery, transition: transition.clone() });
         }
         // If the attempt of the workflow has ended, nobody needs the outcome.
-        let _ = ends.send(InlineEnd { step, transition, slot: slot.map(Slot::into_permit) });
+        let _ = ends.send(InlineEnd { step, transition, slot: Some(slot) });
     }
 }

@@ -17,6 +17,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::handler::inline::InlineSlot;
 use crate::handler::threads::Threads;
 use crate::worker::health::liveness::Liveness;
 use crate::worker::health::readiness::LoopMonitor;
@@ -50,10 +51,15 @@ pub(crate) struct Slot<'a> {
     _busy: Busy<'a>,
 }
 
-impl Slot<'_> {
-    /// Keeps the slot reserved after its handler has ended.
-    pub(crate) fn into_permit(self) -> RunningPermit {
-        self.permit
+/// A slot that passes from one inline step to the next, and counts as busy in between.
+struct OwnedSlot {
+    slots: Arc<Slots>,
+    _permit: RunningPermit,
+}
+
+impl Drop for OwnedSlot {
+    fn drop(&mut self) {
+        self.slots.busy.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -132,13 +138,20 @@ impl Slots {
         Some(Slot { permit, _function: function, _busy: Busy::new(&self.busy) })
     }
 
-    /// Takes a slot for an inline step, unless all are busy. Pending claims reserve the free ones, so this may have to
+    /// Occupies a reserved slot for inline steps.
+    pub(crate) fn occupy_inline(self: &Arc<Self>, permit: RunningPermit) -> InlineSlot {
+        self.busy.fetch_add(1, Ordering::Relaxed);
+        Box::new(OwnedSlot { slots: self.clone(), _permit: permit })
+    }
+
+    /// Takes a slot for inline steps, unless all are busy. Pending claims reserve the free ones, so this may have to
     /// wait for their replies, for up to `patience`.
-    pub(crate) async fn acquire_unless_busy(&self, patience: Duration) -> Option<RunningPermit> {
+    pub(crate) async fn acquire_unless_busy(self: &Arc<Self>, patience: Duration) -> Option<InlineSlot> {
         if self.taken() >= self.count {
             return None;
         }
-        tokio::time::timeout(patience, self.free.clone().acquire_owned()).await.ok()?.ok()
+        let permit = tokio::time::timeout(patience, self.free.clone().acquire_owned()).await.ok()?.ok()?;
+        Some(self.occupy_inline(permit))
     }
 
     /// Waits until a slot is free, and returns the number of free slots. Takes none.

@@ -128,6 +128,7 @@ impl Execution {
         const OPEN_COMMAND_SIZE: usize = 1024;
         self.program().payload.len()
             + self.journal.value_bytes
+            + self.pending.values().map(Pending::payload_bytes).sum::<usize>()
             + self.latest_steps.capacity() * size_of::<(u64, Number)>()
             + (self.mailbox.len() + self.cleanup_calls.len()) * OPEN_COMMAND_SIZE
     }
@@ -396,8 +397,8 @@ impl Execution {
         }
         if issued.has_future() {
             // An inline step has no compensation, and its arguments may be large.
-            let queued = issued.tasks.iter().filter(|_| !issued.is_inline);
-            let calls: BTreeSet<_> = queued.map(call_fingerprint).collect();
+            let queued = if issued.runs_inline() { &[][..] } else { &issued.tasks };
+            let calls: BTreeSet<_> = queued.iter().map(call_fingerprint).collect();
             for earlier in calls.iter().filter_map(|&call| self.latest_steps.insert(call, number)) {
                 if recorded.cleanup.is_some() || self.journal.saga.cleanups.contains_key(&earlier) {
                     self.equal_steps.insert((earlier, number));

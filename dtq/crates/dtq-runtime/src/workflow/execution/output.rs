@@ -37,6 +37,10 @@ impl Pending {
         Ok(Self { declared_at: Some(declared_at), ..Self::new(issued, StepKind::Cleanup)? })
     }
 
+    pub(super) fn payload_bytes(&self) -> usize {
+        self.tasks.iter().map(|task| task.payload.len()).sum()
+    }
+
     fn is_step(&self) -> bool {
         self.kind != StepKind::Detached
     }
@@ -54,6 +58,15 @@ impl Execution {
     /// Returns the new activations.
     pub(in crate::workflow) fn take_progress(&mut self) -> Progress {
         take(&mut self.progress)
+    }
+
+    pub(in crate::workflow) fn has_progress(&self) -> bool {
+        !self.progress.is_empty()
+    }
+
+    /// Returns true if a signal or the end of a queued step can resume the function.
+    pub(in crate::workflow) fn awaits_store(&self) -> bool {
+        self.mailbox.awaits_signal() || self.journal.tasks.values().any(CommandTasks::is_in_store)
     }
 
     /// Adds an event of an inline step to the journal and to the next write.
@@ -146,7 +159,8 @@ impl Execution {
 
     /// Returns the tasks of each command that may be enqueued now.
     pub(in crate::workflow) fn tasks_to_enqueue(&mut self) -> impl Iterator<Item = (Number, &mut [NewTask])> {
-        let may_start: Vec<_> = self.pending.values().map(|pending| self.may_start(pending.kind)).collect();
+        let may_start: Vec<_> =
+            self.pending.values().map(|pending| !pending.is_inline && self.may_start(pending.kind)).collect();
         self.pending
             .iter_mut()
             .zip(may_start)

@@ -42,24 +42,28 @@ pub(in crate::workflow) enum InlineEvent {
 
 /// The attempts of one task of an inline step.
 #[derive(Debug, Clone, Default)]
-pub(in crate::workflow) struct InlineAttempts {
+pub(in crate::workflow) struct InlineState {
     /// How often its function was called.
     pub(in crate::workflow) starts: u32,
     pub(in crate::workflow) used_attempts: u32,
     pub(in crate::workflow) crashes: u32,
     pub(in crate::workflow) running_since: Option<Timestamp>,
     pub(in crate::workflow) due: Timestamp,
+    /// True if it waits because of an error, rather than a snooze or a shutdown.
+    pub(in crate::workflow) is_failing: bool,
     /// The latest attempts that ended without success.
     pub(in crate::workflow) failures: Vec<Attempt>,
 }
 
-impl InlineAttempts {
+impl InlineState {
     /// Applies an event, and returns the end of the step if it is final.
     pub(in crate::workflow) fn apply(&mut self, InlineEntry { step, at, event }: InlineEntry) -> Option<StepEnd> {
         let at = Timestamp::from_millis(at);
         let started_at = self.running_since.take();
         let (number, part) = (step.0, Some(step.1));
         let end = |status, value| Some(StepEnd { number, part, task: None, shared: false, stage: None, status, value });
+        self.is_failing =
+            matches!(event, InlineEvent::Retrying { .. } | InlineEvent::Postponed { failure: Some(_), .. });
         match event {
             InlineEvent::Started => {
                 self.starts += 1;

@@ -8,7 +8,7 @@
 pub(super) mod events;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{Hash, Hasher};
+use std::hash::Hasher;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,9 +16,9 @@ use dtq_core::build;
 use dtq_core::internal::codec;
 use dtq_core::store::Transition;
 use dtq_core::types::{ErrorKind, Failure, NewTask, StepRef, TaskId, Timestamp};
-use events::{InlineAttempts, InlineEntry, InlineEvent, Key};
+use events::{InlineEntry, InlineEvent, InlineState, Key};
 use fnv::FnvHasher;
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::errors::Stop;
@@ -26,7 +26,7 @@ use super::execution::Execution;
 use super::journal::{Journal, Number};
 use crate::context::Context;
 use crate::context::inline::InlineAttempt;
-use crate::handler::inline::{InlineCall, InlineEnd, InlineHost};
+use crate::handler::inline::{InlineCall, InlineEnd, InlineHost, InlineSlot};
 
 /// How often the function of one step may be called. The history keeps an event for each call.
 const MAX_STARTS: u32 = 1000;
@@ -39,14 +39,14 @@ pub(super) struct InlineSteps {
     receiver: mpsc::UnboundedReceiver<InlineEnd>,
     /// The attempts that have ended, and that no execution has recorded yet.
     ended: Vec<InlineEnd>,
-    /// The latest outcomes, whose write may fail, each with the [`InlineAttempts::starts`] that it belongs to.
+    /// The latest outcomes, whose write may fail, each with the [`InlineState::starts`] that it belongs to.
     unconfirmed: Vec<(u32, InlineEntry)>,
     /// The slot that the next step takes over.
-    slot: Option<OwnedSemaphorePermit>,
+    slot: Option<InlineSlot>,
     pub(super) has_begun: bool,
 }
 
-/// An attempt of a step. Dropping it asks the function to stop.
+/// An attempt of a step.
 struct Running {
     key: Key,
     starts: u32,
@@ -107,21 +107,32 @@ impl InlineSteps {
         self.workflow.reports_written().await;
     }
 
+    /// Makes the waiting steps due if their workflow was retried although nothing is due. `run-now` does that.
+    pub(super) fn end_backoffs_on_request(&self, execution: &mut Execution) {
+        let now = execution.journal.now;
+        let is_retry = self.workflow.attempt() > 1 && !self.host.was_reclaimed();
+        if is_retry && !execution.has_progress() && execution.waiting_inline().all(|(.., due)| due > now) {
+            for step in Vec::from_iter(execution.waiting_inline().map(|(step, ..)| step)) {
+                let event = InlineEvent::Postponed { failure: None, due: now.as_millis() };
+                execution.record_inline(InlineEntry { step, at: now.as_millis(), event });
+            }
+        }
+    }
+
     /// Records the start of the due steps for which there are slots. Pass them to [`Self::start`] after the write.
     pub(super) async fn prepare(&mut self, execution: &mut Execution) -> Result<Vec<InlineCall>, Stop> {
         let now = execution.journal.now;
         let mut calls = Vec::new();
         let mut started = Vec::new();
         let due = Vec::from_iter(execution.waiting_inline().filter(|&(.., due)| due <= now));
-        let is_endless =
-            |key| execution.journal.inline_attempts(key).is_some_and(|earlier| earlier.starts >= MAX_STARTS);
+        let is_endless = |key| execution.journal.inline_state(key).is_some_and(|earlier| earlier.starts >= MAX_STARTS);
         if let Some((_, NewTask { task, .. }, _)) = due.iter().find(|&&(key, ..)| is_endless(key)) {
             return Err(Stop::Blocked(format!(
                 "its inline step `{task}` has run {MAX_STARTS} times, which is the limit: remove the `inline` option"
             )));
         }
         for (key, task, _) in due {
-            let earlier = execution.journal.inline_attempts(key);
+            let earlier = execution.journal.inline_state(key);
             let starts = earlier.map_or(0, |earlier| earlier.starts) + 1;
             let attempt = Arc::new(self.attempt(&execution.journal, key, task.task.clone()));
             let (step, token) = (attempt.step.id.clone(), CancellationToken::new());
@@ -207,7 +218,8 @@ impl InlineSteps {
 
     /// Stops all steps, and waits for them. Those that end without a result run again if the workflow continues.
     pub(super) async fn interrupt(&mut self) {
-        self.running.values().for_each(Running::stop);
+        // Their logs stay, because a step may still succeed.
+        self.running.values().for_each(|running| running.token.cancel());
         while self.ended.len() < self.running.len() {
             self.ended.extend(self.receiver.recv().await);
         }
@@ -217,29 +229,37 @@ impl InlineSteps {
     pub(super) async fn unstored(&mut self, journal: &Journal) -> Vec<InlineEntry> {
         self.take_ended(journal.now).await;
         let is_missing = |(starts, entry): &(u32, InlineEntry)| {
-            let stored = journal.inline_attempts(entry.step);
+            let stored = journal.inline_state(entry.step);
             stored.is_some_and(|stored| stored.running_since.is_some() && stored.starts == *starts)
         };
         self.unconfirmed.drain(..).filter(is_missing).map(|(_, entry)| entry).collect()
     }
 
     fn attempt(&self, journal: &Journal, key: Key, task: String) -> InlineAttempt {
-        let number = journal.inline_attempts(key).map_or(0, |earlier| earlier.used_attempts) + 1;
+        let number = journal.inline_state(key).map_or(0, |earlier| earlier.used_attempts) + 1;
         let step = build!(StepRef { id: step_id(self.workflow.task_id(), key), task });
         InlineAttempt::new(self.workflow.clone(), step, number)
     }
 }
 
+/// Returns the latest error of a step that waits for its retry, as an error of its workflow.
+pub(super) fn pending_failure(execution: &Execution) -> Option<Failure> {
+    execution.waiting_inline().find_map(|(key, NewTask { task, .. }, _)| {
+        let last = execution.journal.inline_state(key).filter(|state| state.is_failing)?.failures.last()?;
+        Some(Failure::new(ErrorKind::Error, format!("step `{task}`: {}", last.failure.message)))
+    })
+}
+
 /// Derives the id of a step. Functions use their id as an idempotency key, so each step needs one of its own.
 fn step_id(workflow: &TaskId, (number, part): Key) -> TaskId {
     let mut hasher = FnvHasher::default();
-    format!("{workflow} {number} {part}").hash(&mut hasher);
+    hasher.write(format!("{workflow} {number} {part}").as_bytes());
     // The number fits a signed integer, and is far beyond those that a store assigns.
     TaskId::new(workflow.queue().clone(), workflow.priority(), workflow.time(), hasher.finish() >> 2 | 1 << 62)
 }
 
 /// Returns the last error of a step that has no attempt left, because its worker was lost or its limit was lowered.
-fn final_failure(earlier: &InlineAttempts, NewTask { policy, .. }: &NewTask) -> Option<Failure> {
+fn final_failure(earlier: &InlineState, NewTask { policy, .. }: &NewTask) -> Option<Failure> {
     let is_final = policy.is_last_attempt(earlier.used_attempts) || earlier.crashes >= policy.max_crashes;
     earlier.failures.last().filter(|_| is_final).map(|last| last.failure.clone())
 }
@@ -260,6 +280,8 @@ fn event_of(transition: Transition, is_cancelled: bool, now: Timestamp) -> Inlin
             InlineEvent::Postponed { failure: Some(failure), due: after(delay) }
         }
         Transition::Snooze { delay } => InlineEvent::Postponed { failure: None, due: after(delay) },
-        _ => InlineEvent::Postponed { failure: None, due: after(Duration::ZERO) },
+        Transition::Release | Transition::Yield | Transition::Suspend(_) | Transition::Dropped { .. } => {
+            InlineEvent::Postponed { failure: None, due: after(Duration::ZERO) }
+        }
     }
 }
