@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use dtq::__private::{Fields, Payload, current_flow};
 use dtq::store::{Claim, HistoryCursor};
+use dtq::types::limits::LimitChanges;
 use dtq::{AttemptOutcome, TaskDef, Update};
 use dtq_tests::claim_request;
 
@@ -271,6 +272,52 @@ async fn workflows_that_wake_at_once_share_the_slots_and_delay_no_timer(w: &Worl
     worker.stop().await;
 }
 
+async fn the_limit_of_a_queue_applies_after_a_wait(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    fixture.client.queue("default").set_limits(LimitChanges::new().concurrency(1), "").await.unwrap();
+    let worker = fixture.worker().await;
+    flow_inline_woken::enqueue_many([(); 3]).on(&fixture.client).await.unwrap();
+    eventually("all sleep", async || (w.stats().await.waiting == 3).then_some(())).await;
+    w.advance(2 * HOUR);
+    fixture.probe.wait_for("waits", 1).await;
+    eventually("the others are queued", async || (w.stats().await.queued == 2).then_some(())).await;
+    fixture.probe.open(3);
+    eventually("all succeed", async || (w.stats().await.succeeded == 3).then_some(())).await;
+    assert_eq!(fixture.probe.most_inside(), 1);
+    worker.stop().await;
+}
+
+#[dtq::task(inline)]
+async fn inline_once(ctx: &Context, gives_up: bool) -> Result<bool, TaskError> {
+    let begun = tokio::sync::Notify::new();
+    let work = || async {
+        begun.notify_one();
+        if gives_up { std::future::pending().await } else { Ok::<_, TaskError>(true) }
+    };
+    tokio::select! {
+        done = ctx.once("key", HOUR, work) => Ok(done?),
+        () = begun.notified(), if gives_up => Ok(false),
+    }
+}
+
+#[dtq::task]
+async fn flow_inline_once(flow: &Flow, gives_up: bool) -> Result<(), TaskError> {
+    if !flow.run(inline_once::enqueue(gives_up)).await? {
+        flow.run(inline_wait::enqueue()).await?;
+    }
+    Ok(())
+}
+
+async fn a_step_that_drops_once_releases_the_key_while_its_workflow_runs(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    flow_inline_once::enqueue(true).on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("waits", 1).await;
+    flow_inline_once::enqueue(false).on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap();
+    fixture.probe.open(1);
+    worker.stop().await;
+}
+
 #[dtq::task]
 async fn flow_inline_race(flow: &Flow, millis: u64) -> String {
     flow.finally(step_note::enqueue("finally".into()));
@@ -486,6 +533,22 @@ async fn flow_inline_blocked_meanwhile(flow: &Flow) {
     let _ = tokio::join!(step, flow.run(inline_note::enqueue("refused".into()).delay(HOUR)));
 }
 
+#[dtq::task]
+async fn flow_inline_late(flow: &Flow) -> Result<(), TaskError> {
+    Ok(flow.run(inline_finishes_anyway::enqueue()).await?)
+}
+
+async fn a_result_that_the_deadline_has_cut_short_does_not_complete_the_workflow(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let timeout = Duration::from_secs(2);
+    let handle = flow_inline_late::enqueue().timeout(timeout).on(&fixture.client).await.unwrap();
+    eventually("the step runs", async || log(&handle).await.pop()).await;
+    w.advance(timeout);
+    fixture.reaches(&handle, Status::Cancelled).await;
+    worker.stop().await;
+}
+
 async fn a_step_that_succeeds_while_its_workflow_is_stopped_keeps_its_text(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
@@ -588,6 +651,9 @@ on_all_stores! {
     a_step_costs_one_write_and_stores_no_arguments,
     a_backoff_waits_in_the_store_and_the_page_keeps_the_last_attempt,
     an_operator_can_end_a_backoff,
+    the_limit_of_a_queue_applies_after_a_wait,
+    a_step_that_drops_once_releases_the_key_while_its_workflow_runs,
+    a_result_that_the_deadline_has_cut_short_does_not_complete_the_workflow,
     a_step_that_succeeds_while_its_workflow_is_stopped_keeps_its_text,
     a_backoff_delays_neither_a_timer_nor_a_signal_nor_a_cancellation,
     the_last_error_reaches_the_function_and_a_requeue_repeats_only_that_step,

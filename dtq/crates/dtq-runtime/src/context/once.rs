@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use dtq_core::internal::simulation::in_process;
 use dtq_core::internal::{backoff, codec, lock};
 use dtq_core::store::{BeginOnceRequest, EndOnceRequest, OnceState, Result as StoreResult, Store, StoreError};
 use dtq_core::types::task_error::{ClassifiedError, IntoTaskError, TaskError};
@@ -14,6 +15,7 @@ use dtq_core::types::{Lease, MAX_KEY_LEN, QueueName};
 use futures_util::TryFutureExt;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
@@ -126,6 +128,8 @@ impl OnceResults {
             return decode_in_handler(|| T::from_stored(&result), describe);
         }
 
+        let release = EndOnceRequest { lease: lease.clone(), key: key.clone(), run, done: None };
+        let mut guard = ReleaseOnDrop(self.store.as_ref().map(|own| (own.store.clone(), release)));
         let work = work().map_err(IntoTaskError::into_task_error);
         let work = async {
             let value = work.await?;
@@ -143,6 +147,8 @@ impl OnceResults {
             },
         };
 
+        guard.0 = None;
+
         let Some(once_store) = &self.store else {
             *local_result = done.map(|(result, _)| result);
             return returned;
@@ -153,6 +159,18 @@ impl OnceResults {
         let value = returned?;
         let is_stored = ended.map_err(TaskError::new)?;
         if is_stored { Ok(value) } else { Err(lost(&end.key)) }
+    }
+}
+
+/// Releases a key if its work is dropped. The lease may last much longer, as that of an inline step does.
+struct ReleaseOnDrop(Option<(Arc<dyn Store>, EndOnceRequest)>);
+
+impl Drop for ReleaseOnDrop {
+    fn drop(&mut self) {
+        if let Some(((store, release), runtime)) = self.0.take().zip(Handle::try_current().ok()) {
+            // If this fails, the end of the lease releases the key.
+            runtime.spawn(in_process(async move { drop(store.end_once(release).await) }));
+        }
     }
 }
 

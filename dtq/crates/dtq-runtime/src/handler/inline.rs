@@ -19,6 +19,9 @@ pub(crate) trait InlineHost: Send + Sync + Debug {
     /// Returns true if the previous attempt of the workflow was lost with its worker.
     fn was_reclaimed(&self) -> bool;
 
+    /// Returns true if the attempt has passed no limit, and has brought no slot.
+    fn is_resumption(&self) -> bool;
+
     /// Returns true once the worker is shutting down.
     fn is_stopping(&self) -> bool;
 

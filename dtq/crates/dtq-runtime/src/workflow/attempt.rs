@@ -175,7 +175,7 @@ impl Attempt<'_> {
         if let Some((deadline, reason)) = self.passed_deadline(&journal) {
             // A worker that comes late must not undo a workflow that has everything it needs to return. But the
             // function must not handle the error of a step that the deadline has stopped.
-            if !journal.has_cancelled_step_since(deadline)
+            if !journal.has_stopped_step_since(deadline)
                 && let Ok((execution, next)) = self.execute_from_start(journal.clone()).await
                 && execution.has_returned()
             {

@@ -156,7 +156,13 @@ impl Issued {
 }
 
 fn check_task(task: &NewTask, is_step: bool, limits: &ClientLimits) -> Result<(), String> {
-    limits.check_storable(task).map_err(|error| error.to_string())?;
+    limits.check_storable(task).map_err(|error| match error {
+        EnqueueError::PayloadTooLarge { task, limit } if is_step => format!(
+            "the arguments of the step `{task}` exceed the limit of {limit} bytes: pass a reference to the data, or give \
+             its task the `inline` option"
+        ),
+        error => error.to_string(),
+    })?;
     if is_step && task.policy.dead_letter && task.own_options.is_some_and(|own| own.dead_letter) {
         return Err(format!(
             "the step `{}` cannot become a dead letter, because its workflow receives its error: remove \

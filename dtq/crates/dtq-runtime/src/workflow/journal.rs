@@ -963,10 +963,11 @@ impl Journal {
         self.cancellation.is_some() || self.has_concluded || self.saga.ending.is_some() || self.saga.has_passed_pivot
     }
 
-    /// Returns true if a task of a step has been cancelled since a time.
-    pub(super) fn has_cancelled_step_since(&self, time: Timestamp) -> bool {
+    /// Returns true if a step has ended since a time, and was cancelled or has run inline. The deadline stops an inline
+    /// step without a request in the store, so even its result may be cut short.
+    pub(super) fn has_stopped_step_since(&self, time: Timestamp) -> bool {
         let mut steps = self.tasks.values().filter(|tasks| tasks.last_end_at >= time);
-        steps.any(|tasks| tasks.ends.values().any(|end| end.status == Status::Cancelled))
+        steps.any(|tasks| !tasks.inline.is_empty() || tasks.ends.values().any(|end| end.status == Status::Cancelled))
     }
 
     fn received_signals(&self) -> BTreeSet<Position> {

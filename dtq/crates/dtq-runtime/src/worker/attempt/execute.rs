@@ -166,22 +166,21 @@ impl Executor {
         let this = self.clone();
         // Boxed, because a spawned future is moved several times.
         self.worker.tracker.spawn(in_process(boxed(async move {
-            let (role, host, unsettled) = if is_workflow {
-                let host = Arc::new(WorkflowHost::new(this.clone(), delivery.clone(), running, unsettled));
-                (Some(Role::Workflow(host.clone())), Some(host), None)
+            let (role, host) = if is_workflow {
+                let host = Arc::new(WorkflowHost::new(this.clone(), delivery.clone(), running));
+                (Some(Role::Workflow(host.clone())), Some(host))
             } else {
-                (this.worker.slots.occupy(running, is_blocking, functions).map(Role::Task), None, Some(unsettled))
+                (this.worker.slots.occupy(running, is_blocking, functions).map(Role::Task), None)
             };
             let attempt = panics::catch(this.attempt(&delivery, token, role)).await;
             // Code outside of the handler can panic too, and the lease must still be settled. That uses the default
             // backoff, because the task's own backoff function may be what has panicked.
             let mut transition = attempt.unwrap_or_else(|panicked| this.decide(&delivery, &Backoff::DEFAULT, panicked));
-            let may_have_steps = may_be_workflow && !host.as_ref().is_some_and(|host| host.leaves_no_steps());
-            let unsettled = unsettled.or(host.and_then(|host| lock(&host.unsettled).take()));
+            let may_have_steps = may_be_workflow && !host.is_some_and(|host| host.leaves_no_steps());
             if may_have_steps && transition.status(delivery.policy.dead_letter).is_terminal() {
                 transition = boxed(this.end_workflow(&delivery, transition)).await;
             }
-            this.finish(delivery, transition, unsettled);
+            this.finish(delivery, transition, Some(unsettled));
         })));
     }
 

@@ -1,8 +1,8 @@
 //! Gives the attempt of a workflow slots for its inline steps, and runs them.
 //!
-//! A workflow that an ordinary claim has delivered brings a slot. A resumption brings none. It takes a free one, and
-//! then returns its own permits, so that long steps delay no timer. If all slots are busy, the workflow
-//! [yields](Transition::Yield): the backlog stays in the store, where other workers find it.
+//! A workflow that an ordinary claim has delivered brings a slot, and takes free ones for its parallel steps. A
+//! resumption has passed no limit and brings no slot, so it [yields](Transition::Yield) before an inline step. The
+//! backlog thus stays in the store, where priorities and limits apply to it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -20,7 +20,7 @@ use crate::handler::inline::{InlineCall, InlineEnd, InlineHost, InlineSlot};
 use crate::handler::panics;
 use crate::secret::POSTPONE_DELAY;
 use crate::task::outcome::AttemptOutcome;
-use crate::worker::state::capacity::{RunningPermit, UnsettledPermit};
+use crate::worker::state::capacity::RunningPermit;
 
 /// How long a step waits for a slot that a pending claim has reserved.
 const SLOT_PATIENCE: Duration = Duration::from_millis(50);
@@ -31,7 +31,7 @@ pub(super) struct WorkflowHost {
     executor: Executor,
     delivery: Delivery,
     running: Mutex<Option<RunningPermit>>,
-    pub(super) unsettled: Mutex<Option<UnsettledPermit>>,
+    is_resumption: bool,
     leaves_no_steps: AtomicBool,
 }
 
@@ -42,14 +42,10 @@ impl std::fmt::Debug for WorkflowHost {
 }
 
 impl WorkflowHost {
-    pub(super) fn new(
-        executor: Executor,
-        delivery: Delivery,
-        running: RunningPermit,
-        unsettled: UnsettledPermit,
-    ) -> Self {
-        let (running, unsettled) = (Mutex::new(Some(running)), Mutex::new(Some(unsettled)));
-        Self { executor, delivery, running, unsettled, leaves_no_steps: AtomicBool::new(false) }
+    pub(super) fn new(executor: Executor, delivery: Delivery, running: RunningPermit) -> Self {
+        let is_resumption = !Arc::ptr_eq(running.semaphore(), &executor.worker.slots.free);
+        let (running, leaves_no_steps) = (Mutex::new(Some(running)), AtomicBool::new(false));
+        Self { executor, delivery, running, is_resumption, leaves_no_steps }
     }
 
     pub(super) fn leaves_no_steps(&self) -> bool {
@@ -60,6 +56,10 @@ impl WorkflowHost {
 impl InlineHost for WorkflowHost {
     fn was_reclaimed(&self) -> bool {
         self.delivery.reclaimed
+    }
+
+    fn is_resumption(&self) -> bool {
+        self.is_resumption
     }
 
     fn is_stopping(&self) -> bool {
@@ -73,16 +73,12 @@ impl InlineHost for WorkflowHost {
     fn acquire_slot(&self) -> BoxFuture<'_, Option<InlineSlot>> {
         Box::pin(async {
             let slots = &self.executor.worker.slots;
-            if let Some(own) = lock(&self.running).take_if(|permit| Arc::ptr_eq(permit.semaphore(), &slots.free)) {
+            if let Some(own) = lock(&self.running).take_if(|_| !self.is_resumption) {
                 return Some(slots.occupy_inline(own));
             }
             let is_test = self.executor.inline_attempts.is_some();
             let patience = if is_test { SLOT_PATIENCE_IN_TESTS } else { SLOT_PATIENCE };
-            let slot = slots.acquire_unless_busy(patience).await?;
-            if lock(&self.running).take().is_some() {
-                *lock(&self.unsettled) = None;
-            }
-            Some(slot)
+            slots.acquire_unless_busy(patience).await
         })
     }
 

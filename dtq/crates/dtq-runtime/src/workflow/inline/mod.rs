@@ -122,6 +122,8 @@ impl InlineSteps {
     /// Records the start of the due steps for which there are slots. Pass them to [`Self::start`] after the write.
     pub(super) async fn prepare(&mut self, execution: &mut Execution) -> Result<Vec<InlineCall>, Stop> {
         let now = execution.journal.now;
+        // After a cancellation that came too late, the store delivers a workflow only as a resumption.
+        let may_take_slots = !self.host.is_resumption() || execution.journal.cancellation.is_some();
         let mut calls = Vec::new();
         let mut started = Vec::new();
         let due = Vec::from_iter(execution.waiting_inline().filter(|&(.., due)| due <= now));
@@ -143,7 +145,10 @@ impl InlineSteps {
                     slot: None,
                 });
             } else {
-                let slot = if self.slot.is_some() { self.slot.take() } else { self.host.acquire_slot().await };
+                let slot = match self.slot.take() {
+                    None if may_take_slots => self.host.acquire_slot().await,
+                    slot => slot,
+                };
                 let Some(slot) = slot else { break };
                 let (attempt, task, token, ends) = (attempt.clone(), task.clone(), token.clone(), self.sender.clone());
                 calls.push(InlineCall { attempt, task, token, slot, ends });
