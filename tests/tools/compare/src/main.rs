@@ -47,13 +47,13 @@ struct Options {
     /// The number of tasks [default: the rate times the seconds on a timetable, 200 for queues, else 100,000]
     #[arg(long)]
     tasks: Option<NonZero<usize>>,
-    /// The number of workers [default: 8 for a fleet, else 1]
+    /// The number of workers [default: 8 for a fleet, 4 for workflows, else 1]
     #[arg(long)]
     workers: Option<NonZero<usize>>,
     /// The number of queues that each of dtq's workers reads
     #[arg(long, default_value = "1")]
     queues: NonZero<usize>,
-    /// The tasks per second on a timetable or in a soak [default: 200 on a timetable, unlimited in a soak]
+    /// The tasks per second on a timetable or in a soak [default: 200; 100 or 20 workflows; unlimited in a soak]
     #[arg(long)]
     rate: Option<NonZero<usize>>,
     /// The duration of a scenario without a backlog [default: 1,800 for soak, 30 for idle, else 10]
@@ -128,6 +128,8 @@ impl Options {
     fn plan_for(&self, scenario: Scenario) -> Plan {
         let (workers, rate, seconds) = match scenario {
             Scenario::Fleet | Scenario::MixedFleet | Scenario::Transactions | Scenario::Spread => (8, 200, 10),
+            Scenario::Workflows => (4, 100, 10),
+            Scenario::QueuedWorkflows => (4, 20, 10),
             Scenario::Idle => (1, 0, 30),
             Scenario::Soak => (1, usize::MAX, 1800),
             _ => (1, 200, 10),

@@ -40,6 +40,10 @@ pub(crate) enum Scenario {
     MixedFleet,
     /// The same on Postgres, with each enqueue in a transaction of the application
     Transactions,
+    /// Workflows of five empty inline steps, on a timetable. Each workflow counts as a task
+    Workflows,
+    /// The same with queued steps
+    QueuedWorkflows,
     /// Like `fleet`, but the tasks are spread over all of `--queues`
     Spread,
     /// One task in each of many queues, each after the previous one has run
@@ -68,6 +72,7 @@ impl Scenario {
                 &[Library::River, Library::Awa, Library::Table, Library::Graphile, Library::Apalis]
             }
             (StoreKind::Postgres, Self::MixedFleet | Self::Transactions) => &[Library::River, Library::Awa],
+            (StoreKind::Postgres, _) if self.runs_workflows() => &[Library::Dbos],
             _ => &[],
         }
     }
@@ -83,10 +88,17 @@ impl Scenario {
     /// Returns true if the worker has all tasks of this program.
     pub(crate) fn shares_queue(self) -> bool {
         !matches!(self, Self::Drain | Self::Single | Self::Fleet | Self::Spread | Self::Queues | Self::Idle)
+            && !self.runs_workflows()
     }
 
     pub(crate) fn has_timetable(self) -> bool {
         matches!(self, Self::Single | Self::Fleet | Self::MixedFleet | Self::Transactions | Self::Spread)
+            || self.runs_workflows()
+    }
+
+    /// Returns true if it times workflows until all their steps are stored.
+    pub(crate) fn runs_workflows(self) -> bool {
+        matches!(self, Self::Workflows | Self::QueuedWorkflows)
     }
 
     /// Returns true if all tasks are enqueued before the workers start.

@@ -7,6 +7,7 @@ mod mixed;
 mod timetable;
 mod with_apalis;
 mod with_awa;
+mod with_dbos;
 mod with_dtq;
 mod with_graphile;
 mod with_river;
@@ -34,6 +35,7 @@ const CONCURRENCY: usize = 64;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the workers get to become idle, or to open their connections under load.
 const WARM_UP: Duration = Duration::from_secs(3);
+const WORKFLOW_STEPS: usize = 5;
 const TIME_LIMIT: Duration = Duration::from_secs(900);
 /// The time between two checkpoints of a soak.
 pub(crate) const SOAK_INTERVAL: Duration = Duration::from_secs(30);
@@ -48,6 +50,7 @@ pub(crate) enum Library {
     Apalis,
     Awa,
     Bullmq,
+    Dbos,
     Graphile,
     River,
     /// A hand-written table with SKIP LOCKED
@@ -61,6 +64,7 @@ impl Library {
             Self::Apalis => "apalis",
             Self::Awa => "awa",
             Self::Bullmq => "BullMQ",
+            Self::Dbos => "DBOS",
             Self::Graphile => "graphile_worker",
             Self::River => "River",
             Self::Table => "table",
@@ -86,6 +90,9 @@ pub(crate) struct Plan {
 
 /// What a scenario needs from a library: a producer or a worker with its own connections.
 trait Endpoint: Sized + Send + Sync + 'static {
+    /// False if the producers run the tasks.
+    const NEEDS_WORKERS: bool = true;
+
     /// Also creates the tables if they are missing.
     async fn connect(plan: &Plan) -> Result<Self>;
 
@@ -118,6 +125,7 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
         Library::Apalis if plan.url.starts_with("redis:") => play::<with_apalis::OnRedis>(plan).await,
         Library::Apalis => play::<with_apalis::OnPostgres>(plan).await,
         Library::Awa => play::<with_awa::Awa>(plan).await,
+        Library::Dbos => play::<with_dbos::Dbos>(plan).await,
         Library::Graphile => play::<with_graphile::Graphile>(plan).await,
         Library::River => play::<with_river::River>(plan).await,
         Library::Table => play::<with_table::Table>(plan).await,
@@ -129,7 +137,7 @@ async fn play<E: Endpoint>(plan: &Plan) -> Result<()> {
     if plan.scenario.has_backlog() {
         return drain::<E>(plan).await;
     }
-    let workers = Workers::start(connect::<E>(plan).await?);
+    let workers = Workers::start(if E::NEEDS_WORKERS { connect::<E>(plan).await? } else { Vec::new() });
     match plan.scenario {
         Scenario::Idle => idle(plan).await?,
         Scenario::Queues => one_after_another(E::connect(plan).await?, plan).await?,

@@ -52,7 +52,7 @@ pub(super) async fn run(producers: Vec<impl Endpoint>, plan: &Plan) -> Result<()
     let starts = STARTS.get_or_init(|| Starts {
         first: vec![OnceLock::new(); first + plan.tasks],
         repeats: AtomicUsize::new(0),
-        has_work: plan.scenario != Scenario::Single,
+        has_work: plan.scenario != Scenario::Single && !plan.scenario.runs_workflows(),
     });
     let warm_up = enqueue(&producers, 0..first, plan.rate).await;
     starts.times_to_start(&warm_up).await?;
@@ -67,8 +67,14 @@ pub(super) async fn run(producers: Vec<impl Endpoint>, plan: &Plan) -> Result<()
     let enqueues: Vec<_> = calls.iter().map(|call| millis(call.took)).collect();
     report(Figure::EnqueueMedian, percentile(&enqueues, 0.5));
     report(Figure::EnqueueTail, percentile(&enqueues, 0.99));
-    report(Figure::StartMedian, percentile(&to_start, 0.5));
-    report(Figure::StartTail, percentile(&to_start, 0.99));
+    // A workflow calls `handle` at its end.
+    let (median, tail) = if plan.scenario.runs_workflows() {
+        (Figure::EndMedian, Figure::EndTail)
+    } else {
+        (Figure::StartMedian, Figure::StartTail)
+    };
+    report(median, percentile(&to_start, 0.5));
+    report(tail, percentile(&to_start, 0.99));
     report(Figure::Errors, (first + plan.tasks - warm_up.len() - calls.len()) as f64);
     report(Figure::Repeats, starts.repeats.load(Ordering::Relaxed) as f64);
     Ok(())

@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use dtq::types::QueueName;
-use dtq::{App, Client, Flow, TaskError, Worker, WorkerConfig};
+use dtq::{App, AttemptOutcome, Client, Flow, Next, TaskError, Worker, WorkerConfig};
 use sqlx::PgPool;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Endpoint, Plan, Workers, checkpoint, connect, count_run, enqueue_backlog, handle, millis, mixed, note, report,
-    runs, wait_until,
+    Endpoint, Plan, WORKFLOW_STEPS, Workers, checkpoint, connect, count_run, enqueue_backlog, handle, millis, mixed,
+    note, report, runs, wait_until,
 };
 use crate::figure::Figure;
 use crate::scenario::{Kind, Scenario};
@@ -59,6 +59,31 @@ async fn charge_each(flow: &Flow, orders: Range<usize>) -> Result<(), TaskError>
         flow.run(charge::enqueue(order, note())).await?;
     }
     Ok(())
+}
+
+#[dtq::task(inline)]
+async fn inline_step() {}
+
+#[dtq::task(queue = "high")]
+async fn queued_step() {}
+
+#[dtq::task(queue = "high")]
+async fn five_steps(flow: &Flow, number: usize, is_inline: bool) -> Result<usize, TaskError> {
+    for _ in 0..WORKFLOW_STEPS {
+        if is_inline { flow.run(inline_step::enqueue()) } else { flow.run(queued_step::enqueue()) }.await?;
+    }
+    Ok(number)
+}
+
+/// Calls `handle` when all steps of a workflow are stored, and only its settlement is left.
+async fn handle_end(ctx: dtq::Context, next: Next) -> AttemptOutcome {
+    let outcome = next.run().await;
+    if let ("five_steps", AttemptOutcome::Succeeded(Some(result))) = (ctx.task(), &outcome)
+        && let Ok(number) = serde_json::from_slice(result)
+    {
+        handle(number).await;
+    }
+    outcome
 }
 
 /// Never enqueued. Its limits make the queue a shared one.
@@ -156,6 +181,9 @@ impl Endpoint for Dtq {
                 Kind::Unique => drop(refresh::enqueue(first, note()).on(client).await?),
                 Kind::InGroup(shop) => drop(charge_within_limit::enqueue(shop, first, note()).on(client).await?),
             },
+            Scenario::Workflows | Scenario::QueuedWorkflows => {
+                five_steps::enqueue(first, self.scenario == Scenario::Workflows).on(client).await?;
+            }
             Scenario::Transactions => {
                 let mut tx = self.pool.as_ref().context("there is no pool")?.begin().await?;
                 match self.scenario.kind_of(first) {
@@ -178,6 +206,9 @@ impl Endpoint for Dtq {
         let mut app = App::new();
         if !self.scenario.shares_queue() {
             app.only_registered().register::<charge>();
+        }
+        if self.scenario.runs_workflows() {
+            app.register::<five_steps>().register::<inline_step>().register::<queued_step>().middleware(handle_end);
         }
         let worker = Worker::new(self.client, app, self.config)?.start().await?;
         stop.cancelled().await;
