@@ -217,7 +217,7 @@ BEGIN
     ELSIF _request ? 'closes_after' AND first_commit(_queue) IS NOT NULL AND are_mentioned(_queue, _request) THEN
         -- A signal may have committed while this call waited for the lock.
         RETURN NULL;
-    ELSIF NOT also_lock_all(_request -> 'other_queues') THEN
+    ELSIF _request -> 'other_queues' <> '[]' AND NOT also_lock_all(_request -> 'other_queues') THEN
         RETURN NULL;
     END IF;
 
@@ -246,7 +246,9 @@ BEGIN
         WHERE id = _task.id AND _arguments IS NOT NULL;
     ELSE
         PERFORM append_entries(_task.id, ARRAY[convert_from(_entry, 'UTF8')]);
-        PERFORM enqueue_steps(_request -> 'batches', _rest);
+        IF _request -> 'batches' <> '[]' THEN
+            PERFORM enqueue_steps(_request -> 'batches', _rest);
+        END IF;
     END IF;
     RETURN true;
 END $$;

@@ -34,7 +34,8 @@ DECLARE
     -- In which queues an operation first catches up (requests.sql).
     _none constant text := 'NULL';
     _own constant text := 'ARRAY[_name]';
-    _with_steps constant text := $$ _name || texts(_request -> 'other_queues') $$;
+    _with_steps constant text := $$
+        _name || CASE WHEN _request -> 'other_queues' <> '[]' THEN texts(_request -> 'other_queues') ELSE '{}' END $$;
     _listed constant text := $$ texts(_request -> 'queues') $$;
     _operation record;
 BEGIN
