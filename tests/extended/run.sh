@@ -154,6 +154,8 @@ fuzz() {
 simulator() {
     step "generated scenarios on simulated time"
     DTQ_TEST_CASES=5000 cargo simulate --locked --quiet generated_scenarios -- --nocapture
+    step "generated workflows with inline steps"
+    DTQ_TEST_CASES=500 cargo simulate --locked --quiet -- --exact generated_inline_steps_keep_the_promises --nocapture
     step "generated sagas, and typical ones interrupted at every point"
     DTQ_TEST_CASES=500 cargo simulate --locked --quiet sagas -- --nocapture
     step "generated scenarios on Redis"
