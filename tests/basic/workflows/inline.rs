@@ -140,10 +140,11 @@ async fn an_operator_can_end_a_backoff(w: &World) {
 
 #[dtq::task]
 async fn flow_inline_flaky_race(flow: &Flow, seconds: u64, awaits_signal: bool) -> String {
+    let signal = async { if awaits_signal { flow.signal(GO).await } else { flow.sleep(2 * HOUR).await } };
     dtq::select! {
         _ = flow.run(inline_flaky::enqueue(1)) => "step".into(),
         () = flow.sleep(Duration::from_secs(seconds)) => "timer".into(),
-        () = async { if awaits_signal { flow.signal(GO).await } else { flow.sleep(2 * HOUR).await } } => "signal".into(),
+        () = signal => "signal".into(),
     }
 }
 

@@ -228,7 +228,7 @@ impl Run {
         let id = &accepted.id;
         match scenario {
             Scenario::FanOut(_) | Scenario::Inline(_) if rng.u8(..4) == 0 => {
-                self.caller().cancel(&accepted, soon / 8).await?
+                self.caller().cancel(&accepted, soon / 8).await?;
             }
             Scenario::Booking => self.caller().cancel(&accepted, soon).await?,
             Scenario::Race => {

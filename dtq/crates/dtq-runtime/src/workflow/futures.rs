@@ -158,8 +158,8 @@ impl Issued {
 fn check_task(task: &NewTask, is_step: bool, limits: &ClientLimits) -> Result<(), String> {
     limits.check_storable(task).map_err(|error| match error {
         EnqueueError::PayloadTooLarge { task, limit } if is_step => format!(
-            "the arguments of the step `{task}` exceed the limit of {limit} bytes: pass a reference to the data, or give \
-             its task the `inline` option"
+            "the arguments of the step `{task}` exceed the limit of {limit} bytes: pass a reference to the data, or \
+             give its task the `inline` option"
         ),
         error => error.to_string(),
     })?;
