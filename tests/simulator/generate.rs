@@ -373,9 +373,14 @@ impl Generator {
     }
 
     fn inline_step(&mut self) -> Command {
-        // An inline step has no checkpoint.
-        let behaviour = Some(self.behaviour()).filter(|chosen| *chosen != CheckpointOnce && self.rng.bool());
-        Inline(behaviour.unwrap_or_else(|| Work(self.pick(&[0, 0, 30, 1500]))), self.pick(&[1, 1, 1, 3]))
+        let behaviour = one_of!(self, "inline behaviour":
+            8 => Work(self.pick(&[0, 0, 30, 1500])),
+            3 => CrashOnce,
+            2 => FailOnce,
+            // An inline step has no checkpoint.
+            4 => Some(self.behaviour()).filter(|chosen| *chosen != CheckpointOnce).unwrap_or(SnoozeOnce),
+        );
+        Inline(behaviour, self.pick(&[1, 1, 1, 3]))
     }
 
     fn step(&mut self) -> Command {

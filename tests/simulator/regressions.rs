@@ -628,3 +628,11 @@ fn a_worker_that_receives_no_large_reply_gives_way() {
         [Start(0, V1, vec![]), LoseLargeReplies(0), Enqueue(Call(0, vec![Padded])), Wait(200), Wait(25_000)],
     ));
 }
+
+#[test]
+fn an_inline_step_that_crashes_its_worker_does_not_undo_the_result_before_it() {
+    check(&Scenario::new(
+        [workflow(0, [Inline(Work(0), 1), Inline(CrashOnce, 1)])],
+        [Start(0, V1, vec![]), Enqueue(call(0)), Wait(1200)],
+    ));
+}
