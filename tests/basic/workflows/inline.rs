@@ -135,6 +135,11 @@ async fn an_operator_can_end_a_backoff(w: &World) {
     fixture.reaches(&handle, Status::Retrying).await;
     assert_eq!(fixture.client.run_now(handle.id(), "").await.unwrap(), ActionOutcome::Done);
     assert_eq!(handle.result(TIMEOUT).await.unwrap(), 2);
+
+    let awaits_signal = flow_inline_flaky_race::enqueue(7200, true).on(&fixture.client).await.unwrap();
+    fixture.reaches(&awaits_signal, Status::Retrying).await;
+    assert_eq!(fixture.client.run_now(awaits_signal.id(), "").await.unwrap(), ActionOutcome::Done);
+    assert_eq!(awaits_signal.result(TIMEOUT).await.unwrap(), "step");
     worker.stop().await;
 }
 
@@ -155,10 +160,12 @@ async fn a_backoff_delays_neither_a_timer_nor_a_signal_nor_a_cancellation(w: &Wo
     let timed = start(600, false).await.unwrap();
     let signalled = start(7200, true).await.unwrap();
     let cancelled = start(7200, false).await.unwrap();
-    for (handle, status) in [(&timed, Status::Retrying), (&signalled, Status::Waiting), (&cancelled, Status::Retrying)]
-    {
-        fixture.reaches(handle, status).await;
+    for handle in [&timed, &signalled, &cancelled] {
+        fixture.reaches(handle, Status::Retrying).await;
     }
+    // A signal that the workflow does not await must not end the backoff.
+    signalled.signal(Signal::<()>::new("other"), ()).await.unwrap();
+    eventually("it backs off again", async || (w.record(signalled.id()).await.attempts.len() == 2).then_some(())).await;
     signalled.signal(GO, ()).await.unwrap();
     assert_eq!(signalled.result(TIMEOUT).await.unwrap(), "signal");
     cancelled.cancel("").await.unwrap();
@@ -285,6 +292,62 @@ async fn the_limit_of_a_queue_applies_after_a_wait(w: &World) {
     fixture.probe.open(3);
     eventually("all succeed", async || (w.stats().await.succeeded == 3).then_some(())).await;
     assert_eq!(fixture.probe.most_inside(), 1);
+    worker.stop().await;
+}
+
+/// Counts the minutes until its step has ended. The first sleep makes it give up its slot.
+#[dtq::task(retention = "1d")]
+async fn flow_inline_ticking(flow: &Flow, most: u32) -> String {
+    flow.sleep(HOUR).await;
+    let mut step = std::pin::pin!(flow.run(inline_note::enqueue("step".into())));
+    for _ in 0..most {
+        dtq::select! {
+            _ = &mut step => return "step".into(),
+            () = flow.signal(GO) => return "signal".into(),
+            () = flow.sleep(Duration::from_secs(60)) => {}
+        }
+    }
+    "timer".into()
+}
+
+#[dtq::task]
+async fn step_occupy(#[state] probe: &Probe) {
+    probe.note("occupies");
+    probe.gate().await;
+}
+
+async fn a_workflow_that_waits_for_a_slot_keeps_its_timers_signals_timeout_and_turn(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker_with(WorkerFixture::config().concurrency(1)).await;
+    let start = async |most, timeout| flow_inline_ticking::enqueue(most).timeout(timeout).on(&fixture.client).await;
+    let timed = start(1, 2 * HOUR).await.unwrap();
+    let late = start(100, HOUR + Duration::from_secs(30)).await.unwrap();
+    let signalled = start(100, 2 * HOUR).await.unwrap();
+    let ticking = start(100, 2 * HOUR).await.unwrap();
+    eventually("all sleep", async || (w.stats().await.waiting == 4).then_some(())).await;
+    step_occupy::enqueue().timeout(3 * HOUR).on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("occupies", 1).await;
+    w.advance(HOUR);
+    eventually("all are queued", async || {
+        let stats = w.stats().await;
+        let have_yielded = stored_history(w, &ticking).await.0 == 2 && (stats.queued, stats.running) == (4, 1);
+        have_yielded.then_some(())
+    })
+    .await;
+    let later = step_note::enqueue("later".into()).on(&fixture.client).await.unwrap();
+
+    signalled.signal(GO, ()).await.unwrap();
+    assert_eq!(signalled.result(TIMEOUT).await.unwrap(), "signal");
+    w.advance(Duration::from_secs(60));
+    assert_eq!(timed.result(TIMEOUT).await.unwrap(), "timer");
+    fixture.reaches(&late, Status::Cancelled).await;
+    eventually("it has ticked", async || (stored_history(w, &ticking).await.0 == 3).then_some(())).await;
+    fixture.reaches(&ticking, Status::Queued).await;
+
+    fixture.probe.open(1);
+    assert_eq!(ticking.result(TIMEOUT).await.unwrap(), "step");
+    later.result(TIMEOUT).await.unwrap();
+    assert_eq!(fixture.probe.notes(), ["occupies", "step", "later"]);
     worker.stop().await;
 }
 
@@ -652,6 +715,7 @@ on_all_stores! {
     a_step_costs_one_write_and_stores_no_arguments,
     a_backoff_waits_in_the_store_and_the_page_keeps_the_last_attempt,
     an_operator_can_end_a_backoff,
+    a_workflow_that_waits_for_a_slot_keeps_its_timers_signals_timeout_and_turn,
     the_limit_of_a_queue_applies_after_a_wait,
     a_step_that_drops_once_releases_the_key_while_its_workflow_runs,
     a_result_that_the_deadline_has_cut_short_does_not_complete_the_workflow,

@@ -33,7 +33,12 @@ impl Model {
             Action::RunNow if self.is_overdue(number) => {
                 return Answer::ActionOutcome(ActionOutcome::InvalidStatus(Status::Expired));
             }
-            Action::RunNow => self.promote_task(number),
+            Action::RunNow => {
+                if self.has_started(number) {
+                    self.append(number, Entry::RunNow, false);
+                }
+                self.promote_task(number);
+            }
             Action::Change(changes) => return Answer::ActionOutcome(self.change_task(number, changes)),
             Action::Discard => self.task(number).discarded = true,
             Action::Purge => self.tasks[number] = None,

@@ -156,6 +156,7 @@ pub(super) enum Entry {
     Signal,
     Cancel { force: bool },
     Requeue { restart: bool },
+    RunNow,
 }
 
 /// How the message of a step begins if another task prevents it.

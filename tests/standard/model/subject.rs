@@ -114,7 +114,13 @@ impl<'r> Store<'r> {
                             let History { wakes, writes, .. } = self.history(&delivery.lease.task_id).await?;
                             let wakes = if misses_an_entry { u64::MAX } else { wakes };
                             let until = until.map(|until| self.world().now().plus(time(until)));
-                            Transition::Suspend(Suspension { until, wakes, writes, waits_for: "a".into() })
+                            Transition::Suspend(Suspension {
+                                until,
+                                wakes,
+                                writes,
+                                waits_for: "a".into(),
+                                ..Suspension::default()
+                            })
                         }
                         end => verdict(end),
                     };
@@ -441,6 +447,7 @@ impl<'r> Store<'r> {
                 Entry::Step { number, part, task, shared, status: status.as_str(), value }
             }
             HistoryEntry::Signal { .. } => Entry::Signal,
+            HistoryEntry::RunNow => Entry::RunNow,
             HistoryEntry::Cancel { force, .. } => Entry::Cancel { force },
             HistoryEntry::Requeue { restart, .. } => Entry::Requeue { restart },
         }

@@ -136,7 +136,7 @@ async fn start_workflow(w: &World) -> String {
         steps.extend(has_more.then(|| step(task("late_step").delay(HOUR), 1)));
         assert!(w.store().advance(first_advance(&held.lease, steps)).await.unwrap());
         let until = has_more.then(|| time_of(60));
-        let suspension = Suspension { until, wakes: 0, writes: 1, waits_for: "step".into() };
+        let suspension = Suspension { until, writes: 1, waits_for: "step".into(), ..Suspension::default() };
         w.settle_to(held, Transition::Suspend(suspension), Status::Waiting).await;
     }
     format!("{all:#?}")

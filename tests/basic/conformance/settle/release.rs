@@ -1,10 +1,15 @@
-//! Workers that release tasks at a shutdown, and workflows that yield.
+//! Workers that release tasks at a shutdown, and workflows that wait for their inline steps.
 
-use dtq::store::{Claim, ClaimKind, RenewOutcome, SettleOutcome, Transition};
+use std::time::Duration;
+
+use dtq::store::{
+    Claim, ClaimKind, HistoryCursor, HistoryEntry, RenewOutcome, SettleOutcome, SignalOutcome, SignalRequest,
+    Suspension, SuspensionKind, TaskAction, Transition,
+};
 use dtq::types::event::EventKind;
-use dtq::types::{Delivery, Status};
+use dtq::types::{Delivery, ErrorKind, Failure, Status, Timestamp};
 use dtq_tests::workflow_requests::first_advance;
-use dtq_tests::{LEASE, World, claim_request, on_all_stores, task, worker};
+use dtq_tests::{LEASE, TaskBuilder, World, claim_request, on_all_stores, task, worker};
 
 async fn a_released_task_is_queued_again_at_once(w: &World) {
     let first = w.running(task("a")).await;
@@ -89,33 +94,110 @@ async fn resumptions(w: &World) -> Vec<Delivery> {
     w.claim_with(Claim { kind: ClaimKind::Resumptions, ..claim_request(1) }).await.deliveries
 }
 
+/// Returns the suspension of a workflow that has written once.
+fn suspension(kind: SuspensionKind, until: Option<Timestamp>) -> Transition {
+    Transition::Suspend(Suspension { kind, until, writes: 1, waits_for: "a signal".into(), wakes: 0 })
+}
+
+const YIELD: SuspensionKind = SuspensionKind::Yield { to_front: false };
+const MINUTE: Duration = Duration::from_secs(60);
+
+async fn signal(w: &World, workflow: &Delivery) {
+    let value = serde_json::value::to_raw_value(&()).unwrap();
+    let workflow = workflow.lease.task_id.clone();
+    let request = SignalRequest { id: workflow.to_string(), workflow, name: "go".into(), value };
+    assert_eq!(w.store().signal(request).await.unwrap(), SignalOutcome::Stored);
+}
+
 async fn a_workflow_that_yields_waits_behind_the_other_tasks(w: &World) {
     let workflow = started_workflow(w).await;
     let other = w.enqueue(task("a")).await;
-    w.settle_to(&workflow, Transition::Yield, Status::Queued).await;
+    w.settle_to(&workflow, suspension(YIELD, Some(w.now().plus(LEASE / 2))), Status::Queued).await;
     assert!(resumptions(w).await.is_empty());
     assert_eq!(w.claim_one().await.lease.task_id, other);
     let again = w.claim_one().await;
     assert_eq!((&again.lease.task_id, again.lease.attempt, again.reclaimed), (&workflow.lease.task_id, 1, false));
+
+    // Its timer no longer applies.
+    w.advance(LEASE / 2);
+    signal(w, &again).await;
+    assert!(resumptions(w).await.is_empty());
+    assert_eq!(w.record(&again.lease.task_id).await.waits_for, None);
+    w.settle_to(&again, Transition::Succeeded { result: None }, Status::Succeeded).await;
 }
 
-async fn a_cancelled_workflow_resumes_whether_it_yields_before_or_after_the_request(w: &World) {
-    for yields_first in [true, false] {
-        let workflow = started_workflow(w).await;
-        if yields_first {
-            w.settle_to(&workflow, Transition::Yield, Status::Queued).await;
-            w.cancel(&workflow.lease.task_id).await;
-        } else {
-            w.cancel(&workflow.lease.task_id).await;
-            w.settle_to(&workflow, Transition::Yield, Status::Queued).await;
-        }
-        assert_eq!(resumptions(w).await[0].lease.task_id, workflow.lease.task_id);
+async fn a_workflow_that_yields_again_goes_to_the_front(w: &World) {
+    for group in [None, Some("g")] {
+        let in_group = |task: TaskBuilder| if let Some(group) = group { task.group(group) } else { task };
+        let workflow = w.running(in_group(task("flow").workflow())).await;
+        assert!(w.store().advance(first_advance(&workflow.lease, Vec::new())).await.unwrap());
+        w.enqueue(in_group(task("flow"))).await;
+        w.settle_to(&workflow, suspension(SuspensionKind::Yield { to_front: true }, None), Status::Queued).await;
+        assert!(resumptions(w).await.is_empty());
+        assert_eq!(w.claim_one().await.lease.task_id, workflow.lease.task_id);
+        w.claim_one().await;
     }
+}
+
+async fn a_timer_resumes_a_workflow_that_has_yielded_or_backs_off(w: &World) {
+    let backoff = SuspensionKind::Backoff(Failure::new(ErrorKind::Error, "not yet"));
+    for (kind, status) in [(YIELD, Status::Queued), (backoff, Status::Retrying)] {
+        let workflow = started_workflow(w).await;
+        w.settle_to(&workflow, suspension(kind, Some(w.now().plus(MINUTE))), status).await;
+        let reply = w.claim_with(Claim { kind: ClaimKind::Resumptions, ..claim_request(1) }).await;
+        assert_eq!((reply.deliveries.len(), reply.next_due.map(|due| due <= MINUTE)), (0, Some(true)));
+        w.advance(MINUTE);
+        let resumed = resumptions(w).await.remove(0);
+        assert_eq!(resumed.lease.task_id, workflow.lease.task_id);
+        assert!(w.claim(1).await.is_empty());
+        w.settle_to(&resumed, Transition::Succeeded { result: None }, Status::Succeeded).await;
+    }
+}
+
+async fn a_signal_or_a_cancellation_resumes_a_workflow_before_or_after_any_suspension(w: &World) {
+    let backoff = SuspensionKind::Backoff(Failure::new(ErrorKind::Error, "not yet"));
+    for (kind, status) in [(YIELD, Status::Queued), (backoff, Status::Retrying)] {
+        for (is_signal, comes_first) in [(true, true), (true, false), (false, true), (false, false)] {
+            let workflow = started_workflow(w).await;
+            let wake = async || {
+                if is_signal { signal(w, &workflow).await } else { drop(w.cancel(&workflow.lease.task_id).await) }
+            };
+            if comes_first {
+                wake().await;
+            }
+            w.settle_to(&workflow, suspension(kind.clone(), None), status).await;
+            if !comes_first {
+                assert!(resumptions(w).await.is_empty());
+                wake().await;
+            }
+            assert_eq!(resumptions(w).await[0].lease.task_id, workflow.lease.task_id);
+        }
+    }
+}
+
+async fn a_backoff_is_a_failure_that_an_operator_can_end(w: &World) {
+    let workflow = started_workflow(w).await;
+    let (id, failure) = (&workflow.lease.task_id, Failure::new(ErrorKind::Error, "\"not\"\nyet"));
+    let backoff = suspension(SuspensionKind::Backoff(failure.clone()), Some(w.now().plus(MINUTE)));
+    for _repeated in 0..2 {
+        w.settle_to(&workflow, backoff.clone(), Status::Retrying).await;
+    }
+    let record = w.record(id).await;
+    assert_eq!(Vec::from_iter(record.attempts.into_iter().map(|attempt| attempt.failure)), [failure]);
+    assert!(w.store().queue_status(id.queue()).await.unwrap().failing_since.is_some());
+
+    w.act_on(id, TaskAction::RunNow).await;
+    assert_eq!(resumptions(w).await[0].lease.attempt, 2);
+    let history = w.store().history(id, &HistoryCursor::default()).await.unwrap();
+    assert!(matches!(history.entries[..], [_, (_, HistoryEntry::RunNow)]), "{history:?}");
 }
 
 on_all_stores! {
     a_workflow_that_yields_waits_behind_the_other_tasks,
-    a_cancelled_workflow_resumes_whether_it_yields_before_or_after_the_request,
+    a_workflow_that_yields_again_goes_to_the_front,
+    a_timer_resumes_a_workflow_that_has_yielded_or_backs_off,
+    a_signal_or_a_cancellation_resumes_a_workflow_before_or_after_any_suspension,
+    a_backoff_is_a_failure_that_an_operator_can_end,
     a_released_task_is_queued_again_at_once,
     a_release_is_as_if_it_never_started,
     every_grant_of_one_attempt_has_its_own_token,

@@ -52,6 +52,16 @@ async fn an_action_is_audited_by_its_filter_and_what_it_reached(w: &World) {
     }
 }
 
+async fn a_listing_has_a_task_that_starts_meanwhile(w: &World) {
+    for round in 0..50 {
+        let name = format!("t{round}");
+        w.enqueue(task(&name)).await;
+        let selection = client(w).queue(DEFAULT).tasks().task(&name);
+        let (listed, _) = tokio::join!(selection.list(10), w.claim_one());
+        assert_eq!(listed.unwrap().len(), 1);
+    }
+}
+
 async fn an_action_on_one_task_is_audited_by_its_id(w: &World) {
     let ids = die(w, 3, "t", "x").await;
     let client = client(w);
@@ -155,6 +165,7 @@ async fn an_invalid_queue_name_selects_nothing(w: &World) {
 
 on_all_stores! {
     an_action_is_audited_by_its_filter_and_what_it_reached,
+    a_listing_has_a_task_that_starts_meanwhile,
     an_action_on_one_task_is_audited_by_its_id,
     thousands_are_purged_in_bounded_steps,
     ids_of_several_queues_are_answered_in_order,

@@ -89,7 +89,7 @@ pub use workers::{Fleet, Heartbeat, HeartbeatReply, HeartbeatScope, Member, Work
 pub use workflows::{
     AdvanceRequest, CancelMode, CancelStepsRequest, FailureStage, History, HistoryCursor, HistoryEntry, KeptStep,
     MAX_STEPS_PER_TASK, MAX_UNREAD_SIGNALS, Milestone, Replacement, SignalOutcome, SignalRequest, StepEnd, StepStore,
-    Suspension, WorkflowStore,
+    Suspension, SuspensionKind, WorkflowStore,
 };
 
 use crate::types::Timestamp;

@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 use super::errors::Result;
 use super::schedules::DueSchedule;
-use super::workflows::Suspension;
+use super::workflows::{Suspension, SuspensionKind};
 #[cfg(doc)]
 use super::{BATCH, DECLARATION_TTL, SCHEDULE_VISIBILITY_TIMEOUT, ScheduleStore, StoreError, UNDECLARED_RETENTION};
 #[cfg(doc)]
@@ -418,8 +418,8 @@ pub enum Transition {
         /// Why the attempt failed.
         failure: Failure,
     },
-    /// `running` to `waiting`: a workflow waits. It is due at the given time, or when an entry of its history resumes
-    /// it. Its attempts count from 1 again. Event: `Suspended`.
+    /// A workflow waits until the given time, or until an entry of its history resumes it. Its status meanwhile depends
+    /// on the [`SuspensionKind`].
     Suspend(Suspension),
     /// `running` to `dead_lettered`, or to `failed` if the policy disables dead letters. The same transition enqueues
     /// the [`NewTask::on_failure`] task, even in a full queue.
@@ -447,9 +447,6 @@ pub enum Transition {
     },
     /// `running` back to `queued`, with the same attempt number and a new fencing token. Event: `Released`.
     Release,
-    /// Like [`Transition::Release`], for a started workflow that needs a slot for an inline step. It goes to the end of
-    /// its priority, where ordinary claims find it, unless its cancellation was requested.
-    Yield,
 }
 
 impl Transition {
@@ -459,14 +456,14 @@ impl Transition {
             Self::Retry { failure, .. }
             | Self::Postpone { failure, .. }
             | Self::RateLimited { failure, .. }
+            | Self::Suspend(Suspension { kind: SuspensionKind::Backoff(failure), .. })
             | Self::Failed { failure } => Some(failure),
             Self::Succeeded { .. }
             | Self::Snooze { .. }
             | Self::Suspend(_)
             | Self::Cancelled { .. }
             | Self::Dropped { .. }
-            | Self::Release
-            | Self::Yield => None,
+            | Self::Release => None,
         }
     }
 
@@ -476,11 +473,15 @@ impl Transition {
             Self::Succeeded { .. } => Status::Succeeded,
             Self::Retry { .. } => Status::Retrying,
             Self::Snooze { .. } | Self::Postpone { .. } => Status::Delayed,
-            Self::Suspend(_) => Status::Waiting,
+            Self::Suspend(suspension) => match suspension.kind {
+                SuspensionKind::Idle => Status::Waiting,
+                SuspensionKind::Backoff(_) => Status::Retrying,
+                SuspensionKind::Yield { .. } => Status::Queued,
+            },
             Self::Failed { .. } if dead_letter => Status::DeadLettered,
             Self::Failed { .. } => Status::Failed,
             Self::Cancelled { .. } | Self::Dropped { .. } => Status::Cancelled,
-            Self::RateLimited { .. } | Self::Release | Self::Yield => Status::Queued,
+            Self::RateLimited { .. } | Self::Release => Status::Queued,
         }
     }
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::errors::Result;
-use crate::types::{Lease, NewTask, QueueName, Status, TaskId, Timestamp};
+use crate::types::{Failure, Lease, NewTask, QueueName, Status, TaskId, Timestamp};
 
 /// The maximum number of signals that a workflow may have left unread.
 pub const MAX_UNREAD_SIGNALS: u64 = 1000;
@@ -177,6 +177,8 @@ pub enum HistoryEntry {
     },
     /// An operator wants the unreadable signals to be dropped.
     DropSignals,
+    /// An operator has ended the backoff of the workflow, and so those of its inline steps.
+    RunNow,
 }
 
 impl HistoryEntry {
@@ -292,6 +294,26 @@ pub struct Suspension {
     pub writes: u64,
     /// The steps and signals that it waits for, as display text.
     pub waits_for: String,
+    /// What its inline steps wait for.
+    pub kind: SuspensionKind,
+}
+
+/// What the inline steps of a suspended workflow wait for.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum SuspensionKind {
+    /// None needs attention. The workflow is `waiting`, and its attempts count from 1 again. Event: `Suspended`.
+    #[default]
+    Idle,
+    /// One has failed, and waits for its retry. The workflow is `retrying`, and its record keeps the failure. Event:
+    /// `RetryScheduled`.
+    Backoff(Failure),
+    /// One is due, and needs a slot. The workflow is `queued` at the end of its priority, where ordinary claims find
+    /// it. If its time comes or an entry resumes it first, it becomes a resumption. Event: `Released`.
+    Yield {
+        /// True if it has already waited for this step. It then goes to the front, like a
+        /// [rate-limited](super::Transition::RateLimited) task, so that frequent timers or signals cannot starve it.
+        to_front: bool,
+    },
 }
 
 /// A request to cancel steps of a workflow.

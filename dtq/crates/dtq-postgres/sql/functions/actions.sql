@@ -209,6 +209,7 @@ BEGIN
             IF _task.status = 'waiting' THEN
                 PERFORM wake(_task.id);
             ELSE
+                PERFORM append_entries(_task.id, ARRAY['"run_now"']) WHERE _task.workflow_started;
                 PERFORM promote(_task);
             END IF;
         WHEN 'change' THEN PERFORM change_task(_task, _action);

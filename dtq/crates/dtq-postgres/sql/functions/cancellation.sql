@@ -78,7 +78,7 @@ BEGIN
         -- Its worker may be running an inline step.
         INSERT INTO cancellations (queue, task) VALUES (_task.queue, _task.id);
         PERFORM save(_task), note_work(_task.queue, 'cancellations');
-    ELSIF _is_first_request THEN
+    ELSIF _is_first_request OR _force THEN
         PERFORM make_ready(_task, _event => NULL);
     END IF;
 

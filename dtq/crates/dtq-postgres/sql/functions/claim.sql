@@ -43,8 +43,11 @@ DECLARE
 BEGIN
     IF _task.timer_at <= clock() THEN
         PERFORM promote(_task);
+    ELSIF _task.workflow_started AND _task.level >= front_level() THEN
+        -- It has yielded, and now becomes a resumption.
+        PERFORM set_status(_task, 'queued', _event => NULL);
     ELSE
-        -- If it is a workflow, its task may have been changed or deleted by hand.
+        -- If it is a workflow, it may have been claimed since it yielded, or changed or deleted by hand.
         UPDATE workflows SET resume_at = nullif(_task.due_at, 'infinity') WHERE task = _id;
     END IF;
 END $$;

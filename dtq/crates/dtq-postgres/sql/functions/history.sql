@@ -78,33 +78,58 @@ END $$;
 -- Counts reasons to resume a workflow, and resumes it if it is suspended.
 CREATE FUNCTION wake(_workflow bigint, _reasons bigint DEFAULT 1) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-    _is_suspended boolean;
+    _own workflows;
 BEGIN
-    UPDATE workflows SET wakes = wakes + _reasons WHERE task = _workflow
-    RETURNING waits_for IS NOT NULL INTO _is_suspended;
-    IF _is_suspended THEN
+    UPDATE workflows SET wakes = wakes + _reasons WHERE task = _workflow RETURNING * INTO _own;
+    IF _own.waits_for IS NOT NULL THEN
         PERFORM resume(lock_task(_workflow));
+    ELSIF _own.writes > 0 AND (SELECT level >= front_level() FROM tasks WHERE id = _workflow) THEN
+        -- It has yielded, and waits among the ordinary tasks. A claim of resumptions takes it from there.
+        UPDATE workflows SET resume_at = clock() WHERE task = _workflow;
+        PERFORM note_work(_own.queue, 'resumptions');
     END IF;
 END $$;
 
 -- Suspends a workflow. If a result or a signal has arrived since its worker read the history, it is due at once
--- instead.
-CREATE FUNCTION suspend(_task tasks, _suspension jsonb) RETURNS status LANGUAGE plpgsql AS $$
+-- instead. Only a backoff has a `_failure`.
+CREATE FUNCTION suspend(_task tasks, _suspension jsonb, _failure jsonb) RETURNS status LANGUAGE plpgsql AS $$
 DECLARE
     _own workflows := workflow_of(_task.id);
+    _is_up_to_date boolean := (coalesce(_own.wakes, 0), coalesce(_own.writes, 0))
+                              = ((_suspension -> 'wakes')::bigint, (_suspension -> 'writes')::bigint);
+    _timer timestamptz := coalesce(from_millis((_suspension -> 'until')::bigint), 'infinity');
+    _due_at timestamptz := CASE WHEN _is_up_to_date THEN greatest(_timer, clock()) ELSE clock() END;
+    _kind text := _suspension ->> 'kind';
+    _status status;
 BEGIN
-    -- It has made progress, so the next failure is the first.
-    _task.attempt := 1;
-    _task.failing_since := NULL;
-    IF (coalesce(_own.wakes, 0), coalesce(_own.writes, 0))
-       <> ((_suspension -> 'wakes')::bigint, (_suspension -> 'writes')::bigint)
-    THEN
-        RETURN delay(_task, 'waiting', clock(), 'suspended');
+    _task.is_reclaimed := false;
+    _task.due_is_absolute := _is_up_to_date;
+    IF _kind = 'idle' THEN
+        -- It has made progress, so the next failure is the first.
+        _task.attempt := 1;
+        _task.failing_since := NULL;
+        _status := delay(_task, 'waiting', _due_at, 'suspended');
+    ELSIF _kind = 'backoff' THEN
+        _task.failing_since := least(_task.failing_since, clock());
+        _status := delay(add_failure(_task, _failure), 'retrying', _due_at, 'retry_scheduled');
+    ELSIF NOT _is_up_to_date THEN
+        _status := set_status(_task, 'queued', 'released');
+    ELSIF _kind = 'yield' THEN
+        _status := set_status(_task, 'queued', 'released', level_of(_task.priority));
+    ELSIF _task.group_name = '' THEN
+        _status := set_status(_task, 'queued', 'released', front_level());
+    ELSE
+        _status := set_status(_task, 'queued', 'released', level_of(_task.priority),
+                              _position => nextval('numbers') - (1::bigint << 62));
     END IF;
-    _task.due_is_absolute := true;
-    PERFORM delay(_task, 'waiting', coalesce(from_millis((_suspension -> 'until')::bigint), 'infinity'), 'suspended');
-    UPDATE workflows SET waits_for = _suspension ->> 'waits_for' WHERE task = _task.id;
-    RETURN 'waiting';
+
+    IF _is_up_to_date AND _status <> 'queued' THEN
+        UPDATE workflows SET waits_for = _suspension ->> 'waits_for' WHERE task = _task.id;
+    ELSIF _is_up_to_date AND _due_at < 'infinity' THEN
+        UPDATE workflows SET resume_at = _due_at WHERE task = _task.id;
+        PERFORM note_work(_task.queue, 'resumptions');
+    END IF;
+    RETURN _status;
 END $$;
 
 -- See `ErrorKind::ends_saga`.

@@ -41,10 +41,7 @@ BEGIN
         RETURN fail(_task, _failure);
     ELSIF _outcome = 'retry' AND later_run(_task) IS NOT NULL THEN
         RETURN supersede_run(add_failure(_task, _failure), later_run(_task));
-    ELSIF _outcome = 'yield' AND _task.cancel_reason IS NULL AND NOT _task.is_suspect THEN
-        _task.is_reclaimed := false;
-        RETURN set_status(_task, 'queued', 'released', _level => level_of(_task.priority));
-    ELSIF _outcome IN ('release', 'yield') THEN
+    ELSIF _outcome = 'release' THEN
         RETURN release_task(_task);
     END IF;
 
@@ -135,7 +132,7 @@ BEGIN
         -- Another attempt would ignore the request. A workflow reads it, and decides itself when it ends.
         RETURN finish_as_cancelled(_task, coalesce(_task.cancel_reason, _settlement.message));
     ELSIF _settlement.outcome = 'suspend' THEN
-        RETURN suspend(_task, _settlement.suspension);
+        RETURN suspend(_task, _settlement.suspension, failure_of(_task, _settlement.kind, _settlement.message));
     END IF;
     RETURN follow_up(_task, _settlement);
 END $$;

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
-use dtq_core::store::remote::cancel_reason;
+use dtq_core::store::remote::{cancel_reason, suspension_kind};
 use dtq_core::store::{Result, SettleOutcome, Settlement, StoreError, Suspension, Transition};
 use dtq_core::types::{QueueName, Status, Timestamp};
 use serde_json::Value;
@@ -65,11 +65,14 @@ fn settlement_json(settlement: &Settlement) -> Value {
         Transition::Cancelled { reason } => object! { "outcome": "cancelled", "message": cancel_reason(reason) },
         Transition::Dropped { reason } => object! { "outcome": "dropped", "message": cancel_reason(reason) },
         Transition::Release => object! { "outcome": "release" },
-        Transition::Yield => object! { "outcome": "yield" },
-        Transition::Suspend(Suspension { until, wakes, writes, waits_for }) => {
-            let until = until.filter(|until| *until < Timestamp::NEVER).map(Timestamp::as_millis);
-            let suspension =
-                object! { "until": until, "wakes": bigint(*wakes), "writes": bigint(*writes), "waits_for": waits_for };
+        Transition::Suspend(Suspension { until, wakes, writes, waits_for, kind }) => {
+            let suspension = object! {
+                "until": until.filter(|until| *until < Timestamp::NEVER).map(Timestamp::as_millis),
+                "wakes": bigint(*wakes),
+                "writes": bigint(*writes),
+                "waits_for": waits_for,
+                "kind": suspension_kind(kind),
+            };
             object! { "outcome": "suspend", "suspension": suspension }
         }
     };

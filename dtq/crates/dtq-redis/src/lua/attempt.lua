@@ -8,6 +8,7 @@
 -- needs the task before the cancellation takes effect, the task is *revived*: it runs again.
 
 local backlog = require('backlog')
+local due = require('due')
 local failing = require('failing')
 local finished = require('finished')
 local flags = require('flags')
@@ -87,23 +88,33 @@ function attempt.fail(q, task)
   return status
 end
 
--- Suspends a workflow until a time. For the other arguments see `Suspension` in workflows.rs.
-local function suspend(q, task, time, wakes, writes, waits_for)
+-- Suspends a workflow until a time, and returns its status. The other arguments are the fields of a `Suspension`.
+local function suspend(q, task, time, kind, wakes, writes, waits_for)
   local counters = redis.call('HMGET', q.root .. 'flow:' .. task.id, 'wakes', 'writes')
   -- If the history has changed since the worker read it, the workflow is due at once. Otherwise it would miss its
   -- wake-up.
   local has_new_entries = (counters[1] or '0') ~= wakes or (counters[2] or '0') ~= writes
-  task.attempt = 1 -- The workflow has made progress, so its next failure counts as the first.
-  failing.remove(q, task)
-  if has_new_entries then
-    task.suspended = nil
-    backlog.delay(q, task, 'waiting', q.now, 0)
-  else
-    task.suspended = waits_for
-    backlog.delay(q, task, 'waiting', time)
+  if has_new_entries then time = q.now end
+  if kind == 'yield' or kind == 'yield_to_front' then
+    backlog.make_ready(q, task, kind == 'yield' and tasks.own_priority(task) or ready.FRONT, tasks.ready_since(task))
+    due.set_timer(q, task, time)
+    queue.event(q, 'released', task.id, task.attempt)
+    return 'queued'
   end
-  queue.event(q, 'suspended', task.id, task.attempt)
-  return 'waiting'
+
+  local status, event = 'waiting', 'suspended'
+  if kind == 'backoff' then
+    status, event = 'retrying', 'retry_scheduled'
+    queue.count(q, 'retries', 1)
+    failing.add(q, task)
+  else
+    task.attempt = 1 -- The workflow has made progress, so its next failure counts as the first.
+    failing.remove(q, task)
+  end
+  task.suspended = not has_new_entries and waits_for or nil
+  backlog.delay(q, task, status, time, has_new_entries and 0 or nil)
+  queue.event(q, event, task.id, task.attempt)
+  return status
 end
 
 -- Ends a task because the one with this id runs instead.
@@ -151,7 +162,7 @@ local function recover(q, task)
   return 'queued'
 end
 
--- Returns a task to the backlog after a retry, a snooze, a rate limit, a release or a yield. Returns its status.
+-- Returns a task to the backlog after a retry, a snooze, a rate limit or a release. Returns its status.
 local function run_again(q, task, outcome, delay)
   if outcome == 'retry' or outcome == 'snooze' then
     local status = 'delayed'
@@ -169,9 +180,7 @@ local function run_again(q, task, outcome, delay)
     backlog.make_ready(q, task, ready.FRONT, tasks.ready_since(task))
   else
     task.is_reclaimed = task.options.suspect -- A suspect that is released remains a suspect.
-    local needs_slot = outcome == 'yield' and not task.record.cancel
-    local priority = task.options.suspect and ready.SUSPECTS or needs_slot and tasks.own_priority(task)
-      or tasks.ready_stream(task)
+    local priority = task.options.suspect and ready.SUSPECTS or tasks.ready_stream(task)
     backlog.make_ready(q, task, priority, tasks.ready_since(task))
   end
   queue.event(q, 'released', task.id, task.attempt)
@@ -206,20 +215,22 @@ end
 
 -- Ends the attempt of a running task, and returns the new status of the task. The caller sets `task.started` and
 -- `task.worker`.
--- outcome    succeeded, retry, snooze, rate_limited, suspend, release, yield, failed, cancelled, dropped, or lost
---            (the worker is gone)
+-- outcome    succeeded, retry, snooze, rate_limited, suspend, release, failed, cancelled, dropped, or lost (the worker
+--            is gone)
 -- delay      ms, for retry, snooze and rate_limited; for suspend the due time, see `suspend`
--- kind       the kind of the failure, or empty. A snooze may have a failure, too.
+-- kind       the kind of the failure, or empty. A snooze or a suspension may have a failure, too.
 -- text       the message of the failure, except for these outcomes:
 --              succeeded   the result, or nil
 --              cancelled   the reason, as for dropped
---              suspend     `<wakes> <writes> <waits_for>`
+--              suspend     a JSON list: the arguments of `suspend` from `kind` on, and the message
 function attempt.close(q, task, outcome, delay, kind, text)
   local entry = task.entry
   local reason = task.record.cancel
   task.from = outcome ~= 'lost' and entry or nil -- By this entry, settle.lua recognizes a repeated settlement.
   limits.release(q, task)
   ready.remove(q, entry)
+  local is_workflow = tasks.is_started_workflow(task)
+  if is_workflow then redis.call('ZREM', q.root .. 'timers', task.id) end -- It may have yielded before this attempt.
   if outcome == 'succeeded' then
     attempt.finish(q, task, 'succeeded', text)
     return 'succeeded'
@@ -233,14 +244,14 @@ function attempt.close(q, task, outcome, delay, kind, text)
   -- For `workflows.failure_stage`: the effect of a task that has cancelled itself is not in doubt.
   task.cancels_itself = outcome == 'cancelled' and not reason
   -- A workflow decides itself when it ends as cancelled.
-  local is_workflow = tasks.is_started_workflow(task)
   if (reason and not is_workflow) or outcome == 'cancelled' then return attempt.cancel(q, task, reason or text) end
-  if kind ~= '' then tasks.add_failure(q, task, kind, text) end
+  local suspension = outcome == 'suspend' and cjson.decode(text)
+  if kind ~= '' then tasks.add_failure(q, task, kind, suspension and suspension[5] or text) end
   if task.record.damaged then
     tasks.add_failure(q, task, 'undecodable', task.defect)
     return attempt.fail(q, task)
   end
-  if outcome == 'suspend' then return suspend(q, task, delay, string.match(text, '^(%d+) (%d+) (.*)$')) end
+  if suspension then return suspend(q, task, delay, unpack(suspension)) end
   if outcome == 'rate_limited' then limits.start_cooldown(q, task, delay) end
 
   local successor = merging.successor(q, task)

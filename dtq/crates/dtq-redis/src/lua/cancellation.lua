@@ -53,7 +53,7 @@ local function request_of_workflow(q, task, reason, force)
     notify_worker(q, task) -- It may be running an inline step.
   elseif task.status ~= 'queued' then
     workflows.resume(q, task)
-  elseif is_first then
+  elseif is_first or force then
     backlog.withdraw(q, task)
     backlog.make_ready(q, task, ready.CANCELLED)
   end

@@ -100,6 +100,8 @@ function workflows.append_and_wake(q, id, entry)
     workflows.resume(q, task)
   elseif task.defect then
     due.hasten(q, id) -- The next claim makes it a dead letter.
+  elseif task.record.entry and redis.call('ZSCORE', q.root .. 'timers', id) then
+    due.set_timer(q, task, q.now) -- It has yielded.
   end
 end
 

@@ -6,7 +6,9 @@
 //!
 //! The server replies only for attempts that did not end as requested.
 
+use dtq_core::internal::codec::json;
 use dtq_core::store::remote::batches::{self, Batch, Item};
+use dtq_core::store::remote::suspension_kind;
 use dtq_core::store::{Result, SettleOutcome, Settlement, Suspension, Transition};
 use dtq_core::types::{QueueName, Timestamp};
 use redis::{Cmd, Value};
@@ -182,18 +184,21 @@ fn write_transition(command: &mut Cmd, transition: &Transition) {
         Transition::Postpone { delay, failure } => {
             command.arg("snooze").arg(task_format::millis(*delay)).arg(failure.kind.as_str()).arg(&failure.message)
         }
-        Transition::Suspend(Suspension { until, wakes, writes, waits_for }) => command
-            .arg("suspend")
-            .arg(task_format::instant(until.unwrap_or(Timestamp::NEVER)))
-            .arg("")
-            .arg(format!("{wakes} {writes} {waits_for}")),
+        Transition::Suspend(Suspension { until, wakes, writes, waits_for, kind }) => {
+            let (error, message) = transition.failure().map_or(("", ""), |one| (one.kind.as_str(), &one.message));
+            let fields = [suspension_kind(kind), &wakes.to_string(), &writes.to_string(), waits_for, message];
+            command
+                .arg("suspend")
+                .arg(task_format::instant(until.unwrap_or(Timestamp::NEVER)))
+                .arg(error)
+                .arg(json(&fields))
+        }
         Transition::Failed { failure } => {
             command.arg("failed").arg("").arg(failure.kind.as_str()).arg(&failure.message)
         }
         Transition::Cancelled { reason } => command.arg("cancelled").arg("").arg("").arg(reason),
         Transition::Dropped { reason } => command.arg("dropped").arg("").arg("").arg(reason),
         Transition::Release => command.arg("release").arg("").arg("").arg(""),
-        Transition::Yield => command.arg("yield").arg("").arg("").arg(""),
     };
 }
 

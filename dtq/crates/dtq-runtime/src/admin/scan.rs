@@ -1,7 +1,7 @@
 //! Reads a selection of tasks from the store: one status after the other, and within a status one queue after the
 //! other.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -247,11 +247,16 @@ impl<'a> Scan<'a> {
 
     /// Reads until it has `limit` tasks or the listing ends.
     pub async fn take(mut self, limit: usize) -> Result<Vec<TaskSummary>, StoreError> {
-        let mut tasks = Vec::new();
+        // A queued task may start after the running ones were read, so they are read again after the queued ones.
+        let running = Vec::from_iter(self.remaining.iter().filter(|(status, _)| *status == Status::Running).cloned());
+        if let Some(last) = self.remaining.iter().rposition(|(status, _)| *status == Status::Queued) {
+            running.into_iter().for_each(|again| self.remaining.insert(last + 1, again));
+        }
+        let (mut tasks, mut seen) = (Vec::new(), HashSet::new());
         while tasks.len() < limit
             && let Some(found) = self.next(limit - tasks.len()).await?
         {
-            tasks.extend(found);
+            tasks.extend(found.into_iter().filter(|task| seen.insert(task.id.clone())));
         }
         Ok(tasks)
     }

@@ -84,6 +84,8 @@ pub(crate) struct OnceStore {
 pub(crate) trait GivesWay: Send + Sync {
     /// Records a call that has been failing on a queue since a time, and returns true if the worker must give way.
     fn must_give_way(&self, operation: &'static str, queue: &QueueName, since: Instant, error: &StoreError) -> bool;
+
+    fn record_success(&self, operation: &'static str);
 }
 
 /// The results of `once`, as one attempt sees them.
@@ -128,8 +130,8 @@ impl OnceResults {
             return decode_in_handler(|| T::from_stored(&result), describe);
         }
 
-        let release = EndOnceRequest { lease: lease.clone(), key: key.clone(), run, done: None };
-        let mut guard = ReleaseOnDrop(self.store.as_ref().map(|own| (own.store.clone(), release)));
+        let release = EndOnceRequest { lease, key: key.clone(), run, done: None };
+        let mut guard = ReleaseOnDrop(self.store.as_ref().map(|own| (own.store.clone(), release.clone())));
         let work = work().map_err(IntoTaskError::into_task_error);
         let work = async {
             let value = work.await?;
@@ -153,7 +155,7 @@ impl OnceResults {
             *local_result = done.map(|(result, _)| result);
             return returned;
         };
-        let end = EndOnceRequest { lease, key, run, done };
+        let end = EndOnceRequest { done, ..release };
         let ended = once_store.until_answered(OPERATION, &end.lease, || once_store.store.end_once(end.clone())).await;
         // The error of the work is returned even if the lease is lost.
         let value = returned?;
@@ -207,7 +209,12 @@ impl OnceStore {
         loop {
             let error = match call().await {
                 Err(error) if !error.is_call_specific() => error,
-                reply => return reply,
+                reply => {
+                    if let Some(worker) = self.worker.upgrade().filter(|_| reply.is_ok()) {
+                        worker.record_success(operation);
+                    }
+                    return reply;
+                }
             };
             let since = *failing_since.get_or_insert_with(Instant::now);
             if self

@@ -19,16 +19,13 @@ pub(crate) trait InlineHost: Send + Sync + Debug {
     /// Returns true if the previous attempt of the workflow was lost with its worker.
     fn was_reclaimed(&self) -> bool;
 
-    /// Returns true if the attempt has passed no limit, and has brought no slot.
-    fn is_resumption(&self) -> bool;
-
     /// Returns true once the worker is shutting down.
     fn is_stopping(&self) -> bool;
 
     /// Asks the store whether the workflow may still start work. It may not in a paused queue.
     fn may_start(&self) -> BoxFuture<'_, bool>;
 
-    /// Takes a slot, unless all are busy.
+    /// Takes a slot, unless all are busy, or the attempt is a resumption, which has passed no limit.
     fn acquire_slot(&self) -> BoxFuture<'_, Option<InlineSlot>>;
 
     /// Runs the attempt of an inline step in a new Tokio task.

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use dtq_core::internal::codec;
-use dtq_core::store::Transition;
+use dtq_core::store::Suspension;
 use dtq_core::types::task_error::{Directive, IntoTaskError, TaskError};
 use dtq_core::types::{ErrorKind, Failure, binary};
 use serde::Serialize;
@@ -51,7 +51,7 @@ pub enum AttemptOutcome {
 
 /// What a suspended workflow waits for. Middleware passes it on unchanged.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Suspended(pub(crate) Box<Transition>);
+pub struct Suspended(pub(crate) Box<Suspension>);
 
 impl AttemptOutcome {
     /// Turns a result of more than `limit` bytes into a permanent failure, because the store might reject it.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtq_core::internal::{codec, counts};
-use dtq_core::store::{SettleOutcome, Settlement, Transition};
+use dtq_core::store::{SettleOutcome, Settlement, Suspension, SuspensionKind, Transition};
 use dtq_core::types::stored_secrets::redacted_text;
 use dtq_core::types::{ErrorKind, EventKind, Failure, Record, Status, TaskId};
 use serde::de::DeserializeOwned;
@@ -62,7 +62,11 @@ impl AttemptReport {
             Transition::Cancelled { reason } | Transition::Dropped { reason } => {
                 failure = Some(Failure::new(ErrorKind::Cancelled, reason));
             }
-            Transition::Release | Transition::Yield | Transition::Suspend(_) => {}
+            Transition::Suspend(Suspension { kind: SuspensionKind::Backoff(error), until, .. }) => {
+                failure = Some(error);
+                due_in = until.map(|until| until.since(delivery.claimed_at));
+            }
+            Transition::Release | Transition::Suspend(_) => {}
         }
         Self {
             id: delivery.lease.task_id,

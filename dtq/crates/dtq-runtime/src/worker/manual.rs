@@ -163,8 +163,11 @@ impl ManualWorker {
             (one.settlement, answer)
         });
         let inline = self.executor.inline_attempts.iter().flat_map(|attempts| std::mem::take(&mut *lock(attempts)));
-        let inline = inline.map(|step| (SettleOutcome::Applied(step.transition.status(false)), step));
-        Ok(inline.map(|(outcome, step)| (step, outcome)).chain(settled).collect())
+        let inline = inline.map(|step| {
+            let status = step.transition.status(false);
+            (step, SettleOutcome::Applied(status))
+        });
+        Ok(inline.chain(settled).collect())
     }
 
     /// Renews all leases, and cancels the handlers of cancelled and lost tasks.

@@ -23,7 +23,7 @@ use super::commands::Command;
 use super::deadline::{REASON, REASON_IF_NEVER_STARTED};
 use super::errors::{StepError, Stop};
 use super::futures::Issued;
-use super::inline::events::{InlineEntry, InlineState, Key};
+use super::inline::events::{InlineEntry, InlineEvent, InlineState, Key};
 use super::saga::{Cleanup, CleanupRun, Ending, Saga};
 use crate::secret::{Secret, decoding};
 
@@ -485,6 +485,8 @@ pub(super) struct Journal {
     /// The position of a request to drop the unreadable signals that no worker has carried out yet. It applies only to
     /// the signals before it.
     pub(super) drop_request: Option<Position>,
+    /// True if the workflow has gone to its queue for a slot, and no inline step has started since.
+    pub(super) has_yielded: bool,
     /// The steps that have become complete since the execution last looked.
     pub(super) completed: Vec<Number>,
     /// The cancellation request that is in effect. A requeue usually moves it to `earlier_cancellations`.
@@ -612,6 +614,10 @@ impl Journal {
     }
 
     pub(super) fn apply_inline(&mut self, entry: InlineEntry) {
+        self.has_yielded = matches!(entry.event, InlineEvent::Yielded);
+        if self.has_yielded {
+            return;
+        }
         let ((store_number, part), at) = (entry.step, Timestamp::from_millis(entry.at));
         let Some(tasks) = self.command_of(store_number).and_then(|command| self.tasks.get_mut(&command)) else {
             return;
@@ -661,6 +667,11 @@ impl Journal {
             }
             HistoryEntry::OnFailure { name, task } => self.failure_tasks.push(FailureTask { at, name, id: task }),
             HistoryEntry::DropSignals => self.drop_request = Some(position),
+            HistoryEntry::RunNow => {
+                for attempts in self.tasks.values_mut().flat_map(|tasks| tasks.inline.values_mut()) {
+                    attempts.due = attempts.due.min(at);
+                }
+            }
             HistoryEntry::Worker(_) => {}
         }
     }

@@ -83,7 +83,12 @@ fn act_on_task(txn: &mut QueueTxn<'_>, request: &ActionRequest, target: &Target)
             return cancel(txn, head, reason, force);
         }
         TaskAction::RunNow if head.status == Status::Waiting => txn.wake(head.seq)?,
-        TaskAction::RunNow => promote_task(txn, &head)?,
+        TaskAction::RunNow => {
+            if head.flags.is_started_workflow() {
+                txn.append(head.seq, &HistoryEntry::RunNow)?;
+            }
+            promote_task(txn, &head)?;
+        }
         TaskAction::Change(changes) => change_task(txn, head, changes)?,
         TaskAction::DropSignals => {
             txn.append(head.seq, &HistoryEntry::DropSignals)?;
@@ -144,7 +149,7 @@ pub(super) fn cancel(txn: &mut QueueTxn<'_>, mut head: Head, reason: &str, force
         txn.resume(&head)?;
     } else if head.status == Status::Running {
         txn.set_flags(head.seq, TaskFlags::INTERRUPTED)?;
-    } else if is_first_request {
+    } else if is_first_request || force {
         // It is already queued. This gives it a key from `CANCELLED` on, which is claimed even while the queue is
         // paused.
         txn.make_ready(&head, head.attempt, head.settled, txn.now)?;

@@ -64,7 +64,9 @@ fn promote(txn: &mut QueueTxn<'_>) -> JobResult<()> {
                WHERE workflows.queue = ?1 AND timer <= ?2 ORDER BY timer, task LIMIT ?3";
     for seq in txn.conn.query_batch(sql, params![txn.queue.id, latest, sql_int(BATCH)])? {
         let Some(head) = txn.by_row(seq)? else { continue };
-        if !head.status.has_due_time() {
+        if head.has_yielded() {
+            txn.make_ready(&head, head.attempt, head.settled, head.started_at)?;
+        } else if !head.status.has_due_time() {
             txn.set_timer(&head, None)?;
         } else if head.key <= txn.now.as_millis() {
             promote_task(txn, &head)?;

@@ -9,7 +9,7 @@ use super::schedule_runs::{later_run, supersede_run};
 use super::suspects;
 use super::transitions::TaskEnd;
 use crate::errors::JobResult;
-use crate::task_format::{Head, TaskFlags, millis, place, transition_code};
+use crate::task_format::{Head, TaskFlags, millis, transition_code};
 use crate::transaction::{QueueTxn, Txn};
 
 /// Settles attempts in any number of queues.
@@ -93,7 +93,7 @@ pub(super) fn apply(
     if let Some(failure) = transition.failure() {
         txn.add_attempt(head, failure)?;
         txn.mark_failing(head, head)?;
-    } else if !matches!(transition, Transition::Release | Transition::Yield) {
+    } else if transition.status(head.policy.dead_letter) != Status::Queued {
         txn.unmark_failing(head)?;
     }
     return_to_backlog(txn, head, transition, ready_at)
@@ -125,14 +125,11 @@ fn return_to_backlog(
             txn.queue.event(EventKind::Released, head.attempt, head.id());
             Ok(Status::Queued)
         }
-        Transition::Suspend(suspension) => txn.suspend(head, suspension, settled),
-        // `Release` or `Yield`: the other transitions end the task.
+        Transition::Suspend(suspension) => txn.suspend(head, suspension, settled, ready_at),
+        // `Release`: the other transitions end the task.
         _ => {
             if head.flags.is_suspect() {
                 suspects::add(txn, head, head.attempt, settled, ready_at)?;
-            } else if *transition == Transition::Yield && head.cancel_reason.is_none() {
-                let key = place(head.priority, txn.queue.next_sequence());
-                txn.make_ready_at(head, key, head.attempt, settled, ready_at)?;
             } else {
                 txn.make_ready(head, head.attempt, settled, ready_at)?;
             }
@@ -170,8 +167,7 @@ fn task_end<'a>(head: &Head, transition: &'a Transition, settled: i64) -> Option
         | Transition::Postpone { .. }
         | Transition::RateLimited { .. }
         | Transition::Suspend(_)
-        | Transition::Release
-        | Transition::Yield => None,
+        | Transition::Release => None,
     }
 }
 

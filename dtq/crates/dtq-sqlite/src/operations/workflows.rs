@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use dtq_core::store::{
     AdvanceRequest, History, HistoryCursor, HistoryEntry, MAX_UNREAD_SIGNALS, Milestone, Replacement, SignalOutcome,
-    Suspension,
+    Suspension, SuspensionKind,
 };
 use dtq_core::types::{EventKind, QueueName, Record, Status, TaskId, Timestamp};
 use rusqlite::params;
@@ -24,7 +24,7 @@ use super::{enqueue, steps};
 use crate::database::connection::Connection;
 use crate::database::row::Row;
 use crate::errors::{JobError, JobResult};
-use crate::task_format::{Head, LocalId, TaskFlags, sql_int, status_code};
+use crate::task_format::{Head, LocalId, TaskFlags, place, sql_int, status_code};
 use crate::transaction::{QueueTxn, Txn, View};
 
 /// The counters in the row of a workflow. All are zero before the row exists.
@@ -247,12 +247,11 @@ impl QueueTxn<'_> {
     /// Like [`Self::wake`], for several reasons.
     pub(super) fn wake_for(&mut self, workflow: i64, reasons: u32) -> JobResult<()> {
         self.conn.execute("UPDATE workflows SET wakes = wakes + ?2 WHERE task = ?1", params![workflow, reasons])?;
-        if let Some(head) = self.by_row(workflow)?
-            && head.flags.is_suspended()
-        {
-            self.resume(&head)?;
+        match self.by_row(workflow)? {
+            Some(head) if head.flags.is_suspended() => self.resume(&head),
+            Some(head) if head.has_yielded() => self.set_timer(&head, Some(self.now.as_millis())),
+            _ => Ok(()),
         }
-        Ok(())
     }
 
     /// Makes a suspended, retrying or delayed workflow due now. It keeps its status until a claim promotes it.
@@ -264,31 +263,41 @@ impl QueueTxn<'_> {
     }
 
     /// Suspends a workflow. If a result or a signal has arrived since its worker read the history, it is due at once
-    /// instead.
-    pub(super) fn suspend(&mut self, head: &Head, suspension: &Suspension, settled: i64) -> JobResult<Status> {
+    /// instead. It was ready since `ready_at`.
+    pub(super) fn suspend(
+        &mut self,
+        head: &Head,
+        suspension: &Suspension,
+        settled: i64,
+        ready_at: Timestamp,
+    ) -> JobResult<Status> {
         let counters = Counters::read(self.conn, head.seq)?;
         let is_up_to_date = counters.wakes == suspension.wakes && counters.writes == suspension.writes;
         let timer = suspension.until.unwrap_or(Timestamp::NEVER).min(Timestamp::NEVER);
-        let due = if is_up_to_date { timer } else { self.now };
-        let delay = if is_up_to_date { None } else { Some(Duration::ZERO) };
-
-        // The workflow has made progress, so its attempts count from 1 again.
-        let state = BacklogState {
-            status: Status::Waiting,
-            key: due.as_millis(),
-            attempt: 1,
-            settled,
-            since: self.now,
-            delay,
-            may_park: false,
+        let due = if is_up_to_date { timer } else { self.now }.as_millis();
+        let (status, attempt, event) = match suspension.kind {
+            // The workflow has made progress, so its attempts count from 1 again.
+            SuspensionKind::Idle => (Status::Waiting, 1, EventKind::Suspended),
+            SuspensionKind::Backoff(_) => (Status::Retrying, head.attempt, EventKind::RetryScheduled),
+            SuspensionKind::Yield { to_front } => {
+                let sequence = self.queue.next_sequence();
+                let key = if to_front { sequence } else { place(head.priority, sequence) };
+                self.make_ready_at(head, key, head.attempt, settled, ready_at)?;
+                self.set_timer(head, Some(due))?;
+                self.queue.event(EventKind::Released, head.attempt, head.id());
+                return Ok(Status::Queued);
+            }
         };
+
+        let delay = if is_up_to_date { None } else { Some(Duration::ZERO) };
+        let state = BacklogState { status, key: due, attempt, settled, since: self.now, delay, may_park: false };
         self.move_to_backlog(head, &state)?;
         if is_up_to_date {
             self.set_flags(head.seq, TaskFlags::SUSPENDED)?;
             let sql = "UPDATE workflows SET waits = ?2 WHERE task = ?1";
             self.conn.execute(sql, params![head.seq, suspension.waits_for])?;
         }
-        self.queue.event(EventKind::Suspended, 1, head.id());
-        Ok(Status::Waiting)
+        self.queue.event(event, attempt, head.id());
+        Ok(status)
     }
 }

@@ -27,7 +27,7 @@ pub use reply::{Fields, Reply};
 pub use request::{Request, audit, count, instant, millis, without_nulls};
 pub use schedules::read_schedule;
 use serde_json::Value;
-pub use workflows::encode_entry;
+pub use workflows::{encode_entry, suspension_kind};
 
 use super::{DEFAULT_RETENTION_SIZE, Result};
 use crate::types::{Lease, NewTask, QueueName};

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::{Fields, Reply, Request, Transport, count, instant};
 use crate::internal::codec;
 use crate::store::{
-    History, HistoryCursor, HistoryEntry, KeptStep, Result, SignalOutcome, SignalRequest, WorkflowStore,
+    History, HistoryCursor, HistoryEntry, KeptStep, Result, SignalOutcome, SignalRequest, SuspensionKind, WorkflowStore,
 };
 use crate::types::{QueueName, TaskId, Timestamp};
 
@@ -88,4 +88,14 @@ fn read_kept_step(step: Fields<'_>) -> Option<KeptStep> {
         workflow: step.get("workflow")?,
         number: step.get("number")?,
     })
+}
+
+/// Returns the name by which a store knows a kind of suspension.
+pub const fn suspension_kind(kind: &SuspensionKind) -> &'static str {
+    match kind {
+        SuspensionKind::Idle => "idle",
+        SuspensionKind::Backoff(_) => "backoff",
+        SuspensionKind::Yield { to_front: false } => "yield",
+        SuspensionKind::Yield { to_front: true } => "yield_to_front",
+    }
 }

@@ -36,9 +36,8 @@ local LEADS_TO = {
   retry = { retrying = 0, queued = 1, running = 1 },
   snooze = { delayed = 0 },
   rate_limited = { queued = 0, running = 0 },
-  suspend = { waiting = 0, queued = 0, running = 0 }, -- Its attempts count from 1 again.
+  suspend = { waiting = 0, retrying = 0, queued = 0, running = 0 }, -- Its attempts may count from 1 again.
   release = { queued = 0, running = 0 },
-  yield = { queued = 0, running = 0 },
   failed = { failed = 0, dead_lettered = 0 },
   cancelled = { cancelled = 0 },
   dropped = { cancelled = 0 },

@@ -1,8 +1,8 @@
 //! Gives the attempt of a workflow slots for its inline steps, and runs them.
 //!
 //! A workflow that an ordinary claim has delivered brings a slot, and takes free ones for its parallel steps. A
-//! resumption has passed no limit and brings no slot, so it [yields](Transition::Yield) before an inline step. The
-//! backlog thus stays in the store, where priorities and limits apply to it.
+//! resumption has passed no limit and brings no slot, so it [yields](dtq_core::store::SuspensionKind::Yield) before
+//! an inline step. The backlog thus stays in the store, where priorities and limits apply to it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -58,10 +58,6 @@ impl InlineHost for WorkflowHost {
         self.delivery.reclaimed
     }
 
-    fn is_resumption(&self) -> bool {
-        self.is_resumption
-    }
-
     fn is_stopping(&self) -> bool {
         self.executor.worker.stopping.is_cancelled()
     }
@@ -73,7 +69,9 @@ impl InlineHost for WorkflowHost {
     fn acquire_slot(&self) -> BoxFuture<'_, Option<InlineSlot>> {
         Box::pin(async {
             let slots = &self.executor.worker.slots;
-            if let Some(own) = lock(&self.running).take_if(|_| !self.is_resumption) {
+            if self.is_resumption {
+                return None;
+            } else if let Some(own) = lock(&self.running).take() {
                 return Some(slots.occupy_inline(own));
             }
             let is_test = self.executor.inline_attempts.is_some();

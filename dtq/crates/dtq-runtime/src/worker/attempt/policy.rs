@@ -15,7 +15,7 @@ pub(crate) fn decide(ended: AttemptOutcome, attempt: u32, policy: &Policy, backo
         AttemptOutcome::Succeeded(result) => Transition::Succeeded { result },
         AttemptOutcome::Snooze(delay) => Transition::Snooze { delay },
         AttemptOutcome::RateLimited { delay, failure } => Transition::RateLimited { delay, failure },
-        AttemptOutcome::Suspend(suspended) => *suspended.0,
+        AttemptOutcome::Suspend(suspended) => Transition::Suspend(*suspended.0),
         AttemptOutcome::Drop(reason) => Transition::Cancelled { reason },
         AttemptOutcome::Failed(failure) => Transition::Failed { failure },
         each @ AttemptOutcome::Batch(_) => decide(batch::only(each), attempt, policy, backoff, roll),

@@ -55,7 +55,7 @@ impl AttemptMetrics {
             | Transition::Cancelled { .. }
             | Transition::Dropped { .. }
             | Transition::RateLimited { .. } => |counts| counts.other += 1,
-            Transition::Release | Transition::Yield => return,
+            Transition::Release => return,
         };
         self.change(delivery.lease.task_id.queue(), task, count);
     }

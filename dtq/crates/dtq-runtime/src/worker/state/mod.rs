@@ -185,4 +185,8 @@ impl GivesWay for WorkerState {
     fn must_give_way(&self, operation: &'static str, queue: &QueueName, since: Instant, error: &StoreError) -> bool {
         self.giving_way.record_failure(operation, queue, since, error)
     }
+
+    fn record_success(&self, operation: &'static str) {
+        self.giving_way.record_success(operation);
+    }
 }

@@ -60,10 +60,6 @@ impl Execution {
         take(&mut self.progress)
     }
 
-    pub(in crate::workflow) fn has_progress(&self) -> bool {
-        !self.progress.is_empty()
-    }
-
     /// Returns true if a signal or the end of a queued step can resume the function.
     pub(in crate::workflow) fn awaits_store(&self) -> bool {
         self.mailbox.awaits_signal() || self.journal.tasks.values().any(CommandTasks::is_in_store)

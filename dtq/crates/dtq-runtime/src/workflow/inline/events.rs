@@ -24,6 +24,8 @@ pub(in crate::workflow) struct InlineEntry {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(in crate::workflow) enum InlineEvent {
+    /// The step needs a slot, for which its workflow waits in its queue.
+    Yielded,
     /// Recorded before the function is called, so an attempt without a later event was lost.
     Started,
     Succeeded(Box<RawValue>),
@@ -65,6 +67,7 @@ impl InlineState {
         self.is_failing =
             matches!(event, InlineEvent::Retrying { .. } | InlineEvent::Postponed { failure: Some(_), .. });
         match event {
+            InlineEvent::Yielded => {}
             InlineEvent::Started => {
                 self.starts += 1;
                 self.running_since = Some(at);

@@ -107,25 +107,11 @@ impl InlineSteps {
         self.workflow.reports_written().await;
     }
 
-    /// Makes the waiting steps due if their workflow was retried although nothing is due. `run-now` does that.
-    pub(super) fn end_backoffs_on_request(&self, execution: &mut Execution) {
-        let now = execution.journal.now;
-        let is_retry = self.workflow.attempt() > 1 && !self.host.was_reclaimed();
-        if is_retry && !execution.has_progress() && execution.waiting_inline().all(|(.., due)| due > now) {
-            for step in Vec::from_iter(execution.waiting_inline().map(|(step, ..)| step)) {
-                let event = InlineEvent::Postponed { failure: None, due: now.as_millis() };
-                execution.record_inline(InlineEntry { step, at: now.as_millis(), event });
-            }
-        }
-    }
-
     /// Records the start of the due steps for which there are slots. Pass them to [`Self::start`] after the write.
     pub(super) async fn prepare(&mut self, execution: &mut Execution) -> Result<Vec<InlineCall>, Stop> {
         let now = execution.journal.now;
-        // After a cancellation that came too late, the store delivers a workflow only as a resumption.
-        let may_take_slots = !self.host.is_resumption() || execution.journal.cancellation.is_some();
         let mut calls = Vec::new();
-        let mut started = Vec::new();
+        let mut events = Vec::new();
         let due = Vec::from_iter(execution.waiting_inline().filter(|&(.., due)| due <= now));
         let is_endless = |key| execution.journal.inline_state(key).is_some_and(|earlier| earlier.starts >= MAX_STARTS);
         if let Some((_, NewTask { task, .. }, _)) = due.iter().find(|&&(key, ..)| is_endless(key)) {
@@ -146,19 +132,24 @@ impl InlineSteps {
                 });
             } else {
                 let slot = match self.slot.take() {
-                    None if may_take_slots => self.host.acquire_slot().await,
+                    None => self.host.acquire_slot().await,
                     slot => slot,
                 };
-                let Some(slot) = slot else { break };
+                let Some(slot) = slot else {
+                    if self.is_idle() && !execution.journal.has_yielded {
+                        events.push((key, InlineEvent::Yielded));
+                    }
+                    break;
+                };
                 let (attempt, task, token, ends) = (attempt.clone(), task.clone(), token.clone(), self.sender.clone());
                 calls.push(InlineCall { attempt, task, token, slot, ends });
-                started.push(key);
+                events.push((key, InlineEvent::Started));
             }
             self.running.insert(step, Running { key, starts, attempt, token, is_cancelled: false });
             self.has_begun = true;
         }
-        for step in started {
-            execution.record_inline(InlineEntry { step, at: now.as_millis(), event: InlineEvent::Started });
+        for (step, event) in events {
+            execution.record_inline(InlineEntry { step, at: now.as_millis(), event });
         }
         Ok(calls)
     }
@@ -285,7 +276,7 @@ fn event_of(transition: Transition, is_cancelled: bool, now: Timestamp) -> Inlin
             InlineEvent::Postponed { failure: Some(failure), due: after(delay) }
         }
         Transition::Snooze { delay } => InlineEvent::Postponed { failure: None, due: after(delay) },
-        Transition::Release | Transition::Yield | Transition::Suspend(_) | Transition::Dropped { .. } => {
+        Transition::Release | Transition::Suspend(_) | Transition::Dropped { .. } => {
             InlineEvent::Postponed { failure: None, due: after(Duration::ZERO) }
         }
     }

@@ -4,7 +4,9 @@
 //! file makes the store calls before and after that. A worker can crash between any two of them, so their order
 //! matters: see `Attempt::store_progress`.
 //!
-//! While inline steps run, the attempt repeats this: see `Attempt::drive`.
+//! While inline steps run, the attempt repeats this: see `drive.rs`.
+
+mod drive;
 
 use std::collections::{BTreeSet, HashMap};
 use std::mem::take;
@@ -15,22 +17,20 @@ use bytes::Bytes;
 use dtq_core::internal::times;
 use dtq_core::store::{
     AdvanceRequest, CancelMode, CancelStepsRequest, History, HistoryCursor, HistoryEntry, Milestone, Replacement,
-    Store, StoreError, Suspension, Transition,
+    Store, StoreError, Suspension,
 };
 use dtq_core::types::{ErrorKind, Failure, Lease, NewTask, Record, Timestamp};
-use tokio::time::Instant;
 
 use super::errors::Stop;
 use super::execution::{Execution, KeyedCall, Next};
 use super::function::{EntryPoint, Program};
-use super::inline::{self, InlineSteps};
+use super::inline::InlineSteps;
 use super::journal::{CommandTasks, Entry, Journal, Number, Progress, Requeue};
 use super::runtime::Runtime;
 use super::saga::Ending;
 use super::{deadline, descendants, requeue};
 use crate::client::Client;
 use crate::context::Context;
-use crate::handler::inline::InlineCall;
 use crate::handler::{self, ExecutionCall, HandlerFuture};
 use crate::task::config;
 use crate::task::implementation::Implementation;
@@ -49,12 +49,6 @@ const QUICK_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The delays of the later retries double from one second up to this.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(600);
 
-/// How often an attempt with running inline steps reads the history, while anything else can resume the function.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The shortest time between two such reads.
-const MIN_PAUSE: Duration = Duration::from_millis(10);
-/// How long an attempt starts inline steps without reading the history, and without checking for a paused queue.
-const MAX_UNCHECKED: Duration = Duration::from_secs(1);
 /// The operation that a worker reports if the calls for running inline steps keep failing.
 const RECORD_STEPS: &str = "record inline steps";
 
@@ -104,10 +98,8 @@ pub(crate) async fn cancel_all_steps(store: &dyn Store, lease: &Lease) -> Result
 enum Abort {
     Stop(Stop),
     Store(StoreError),
-    /// The store refused a write, so the next attempt must read the history again. See
-    /// [`StepStore::advance`](dtq_core::store::StepStore::advance).
-    Refused,
-    /// Something has happened while inline steps ran that only a new attempt can handle, such as the deadline.
+    /// The next attempt must read the history again. The store has [refused](dtq_core::store::StepStore::advance) a
+    /// write, or something has happened that only a new attempt can handle, such as the deadline.
     Outdated,
 }
 
@@ -152,7 +144,7 @@ impl Attempt<'_> {
             }
             Abort::Stop(Stop::Failed(reason)) => AttemptOutcome::Failed(Failure::new(ErrorKind::Permanent, reason)),
             Abort::Store(error) => retry(ErrorKind::Error, error.to_string(), None),
-            Abort::Refused | Abort::Outdated => AttemptOutcome::Snooze(Duration::ZERO),
+            Abort::Outdated => AttemptOutcome::Snooze(Duration::ZERO),
         })
     }
 
@@ -196,7 +188,7 @@ impl Attempt<'_> {
         if execution.program().payload != self.program.payload {
             return Ok(None);
         }
-        let history = self.store.history(&self.program.id, &execution.journal.cursor).await?;
+        let history = self.read_after(&execution.journal.cursor).await?;
         if !self.continues_with(&mut execution.journal, history) {
             return Ok(None);
         }
@@ -303,136 +295,11 @@ impl Attempt<'_> {
         self.write(&mut journal, &entry, None).await
     }
 
-    /// Stores the progress of an execution, and continues it for as long as inline steps run. Returns how the attempt
-    /// ends.
-    async fn drive(&mut self, mut execution: Box<Execution>, mut next: Next) -> Result<AttemptOutcome, Abort> {
-        let (mut is_permitted, mut checked_at) = (true, Instant::now());
-        self.inline.end_backoffs_on_request(&mut execution);
-        loop {
-            while let Some((command, reason)) = self.prepare_calls(&mut execution).await? {
-                execution.reject(command, reason)?;
-                // The workflow resumes at once, to continue with its cleanups.
-                next = Next::Wait { until: Some(execution.journal.now), waits_for: String::new() };
-            }
-            let runs_inline = is_permitted && self.may_start_inline(&execution.journal);
-            let mut calls = if runs_inline { self.inline.prepare(&mut execution).await? } else { Vec::new() };
-            for call in &mut calls {
-                Client::current()?.complete_metadata(std::slice::from_mut(&mut call.task));
-            }
-            let stored = self.store_progress(&mut execution, &next).await;
-            self.start_inline(calls, stored.is_ok(), &execution.journal);
-            stored?;
-
-            let Next::Wait { until: timer, .. } = next else { return self.finish(execution, next, runs_inline).await };
-            let journal = &execution.journal;
-            // Only a read can fire such a timer, and that costs less than a suspension.
-            let has_due_timer = journal.is_stale && timer.is_some_and(|timer| timer <= journal.now);
-            if self.inline.is_idle() && !has_due_timer {
-                return self.finish(execution, next, runs_inline).await;
-            }
-
-            let must_read = self.wait_for_event(&mut execution, timer).await;
-            if is_permitted && self.inline.has_outcomes() && checked_at.elapsed() >= MAX_UNCHECKED {
-                checked_at = Instant::now();
-                // A cancelled workflow runs even in a paused queue.
-                is_permitted = self.inline.host.may_start().await || execution.journal.cancellation.is_some();
-            }
-            self.catch_up(&mut execution, must_read).await?;
-            (execution, next) = self.execute(execution).await?;
-        }
-    }
-
-    /// Returns false if further inline steps are left to the next attempt.
-    fn may_start_inline(&self, journal: &Journal) -> bool {
-        // In a test, each step is followed by a replay, which finds code that is not deterministic.
-        let must_replay = self.runtime.is_check() && self.inline.has_begun && self.inline.is_idle();
-        !must_replay && !self.inline.host.is_stopping() && !self.is_past_step_deadline(journal)
-    }
-
-    /// Returns true if the deadline for steps has passed since the history was read. The next attempt then decides.
-    fn is_past_step_deadline(&self, journal: &Journal) -> bool {
-        let now = if self.runtime.is_check() { journal.now } else { journal.estimate_now() };
-        self.step_deadline(journal).is_some_and(|deadline| deadline <= now)
-    }
-
-    /// Starts inline steps if their start is stored, unless that has taken until after the deadline.
-    fn start_inline(&mut self, calls: Vec<InlineCall>, is_stored: bool, journal: &Journal) {
-        if is_stored {
-            self.inline.confirm();
-        }
-        if is_stored && !self.is_past_step_deadline(journal) {
-            self.inline.start(calls);
-        } else {
-            self.inline.withdraw(calls);
-        }
-    }
-
-    /// Waits until an inline step has ended, or something else may need the attempt. Returns true if the history must
-    /// be read before the function continues.
-    async fn wait_for_event(&mut self, execution: &mut Execution, timer: Option<Timestamp>) -> bool {
-        let journal = &execution.journal;
-        let is_cancelled = self.ctx.is_cancelled();
-        let expects_entries = execution.awaits_store();
-        // A step that is due but has not started is waiting for a slot.
-        let (overdue, retries): (Vec<_>, _) =
-            execution.waiting_inline().map(|(.., due)| due).partition(|due| *due <= journal.now);
-        let polls = expects_entries || is_cancelled || !overdue.is_empty() || self.runtime.is_check();
-
-        let times = retries.into_iter().chain(timer).chain(journal.deadline(self.ctx.policy().timeout));
-        let pauses = times.map(|time| time.since(journal.estimate_now())).chain(polls.then_some(POLL_INTERVAL));
-        // A time that has passed only by the estimate must not cause a busy loop.
-        let least = if journal.is_stale { Duration::ZERO } else { MIN_PAUSE };
-        let pause = pauses.min().unwrap_or(Duration::MAX).max(least);
-        tokio::select! {
-            biased;
-            () = self.inline.wait() => {
-                let has_due_timer = timer.is_some_and(|timer| timer <= journal.estimate_now());
-                // The due time of a retry is computed from the store's clock.
-                let needs_clock = has_due_timer || !self.inline.has_only_results();
-                expects_entries || needs_clock || self.runtime.is_check()
-            }
-            () = self.ctx.cancelled(), if !is_cancelled => true,
-            () = tokio::time::sleep(pause) => true,
-        }
-    }
-
-    /// Brings the journal up to date, and adds the outcomes of inline steps.
-    async fn catch_up(&mut self, execution: &mut Execution, must_read: bool) -> Result<(), Abort> {
-        let journal = &mut execution.journal;
-        let is_cancelled = self.ctx.is_cancelled();
-        if must_read || is_cancelled || journal.age() >= MAX_UNCHECKED || self.is_past_step_deadline(journal) {
-            let history = self.read_after(&journal.cursor).await?;
-            // If nobody has cancelled the workflow, the worker has lost its lease.
-            if !self.continues_with(journal, history) || is_cancelled && journal.cancellation.is_none() {
-                return Err(Abort::Outdated);
-            }
-        } else {
-            journal.now = journal.estimate_now();
-            journal.is_stale = true;
-        }
-        for entry in self.inline.take_ended(execution.journal.now).await {
-            execution.record_inline(entry);
-        }
-        Ok(())
-    }
-
     /// Adds new entries to the journal of an execution. Returns false if only a full replay can continue.
     fn continues_with(&self, journal: &mut Journal, history: History) -> bool {
         let is_current = journal.catch_up(history);
         let is_forced = journal.cancellation.as_ref().is_some_and(|request| request.force);
         is_current && !is_forced && self.passed_deadline(journal).is_none()
-    }
-
-    /// Stops the inline steps of an attempt that ends early, and stores their outcomes, so that none is repeated.
-    async fn save_inline_steps(&mut self) -> Result<(), Abort> {
-        self.inline.interrupt().await;
-        let mut journal = Journal::new(self.read_history().await?)?;
-        let progress = Progress { inline: self.inline.unstored(&journal).await, ..Progress::default() };
-        if progress.is_empty() {
-            return Ok(());
-        }
-        let request = self.request(&mut journal, &Entry::Progress(progress))?;
-        self.advance(AdvanceRequest { unless_cancelled: false, ..request }).await
     }
 
     /// Stores the new activations of an execution, and cancels and enqueues steps.
@@ -468,60 +335,16 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    /// Suspends, continues or ends a workflow whose progress is stored. `runs_inline` is false if the attempt no longer
-    /// tries to start inline steps.
-    async fn finish(
-        &self,
-        mut execution: Box<Execution>,
-        next: Next,
-        runs_inline: bool,
-    ) -> Result<AttemptOutcome, Abort> {
-        match next {
-            Next::Wait { until, waits_for } => {
-                let transition = self.transition_to_wait(&execution, until, waits_for, runs_inline);
-                self.runtime.put(execution);
-                Ok(suspend(transition))
-            }
-            Next::Continue(payload) => self.continue_as_new(&mut execution.journal, payload).await,
-            Next::End(outcome) => {
-                if !execution.journal.tasks.values().any(CommandTasks::is_in_store) {
-                    self.inline.host.leave_no_steps();
-                }
-                // A dead letter keeps its signals for the requeue.
-                if outcome.failure().is_none() {
-                    self.report_unread_signals(&execution.journal);
-                }
-                Ok(outcome)
-            }
+    /// Ends a workflow whose progress is stored.
+    fn end(&self, journal: &Journal, outcome: AttemptOutcome) -> AttemptOutcome {
+        if !journal.tasks.values().any(CommandTasks::is_in_store) {
+            self.inline.host.leave_no_steps();
         }
-    }
-
-    /// Returns how a workflow waits in the store.
-    fn transition_to_wait(
-        &self,
-        execution: &Execution,
-        timer: Option<Timestamp>,
-        waits_for: String,
-        runs_inline: bool,
-    ) -> Transition {
-        let journal @ &Journal { now, wakes, writes, .. } = &execution.journal;
-        let mut step_due = execution.waiting_inline().map(|(.., due)| due.max(journal.read_time())).min();
-        let lacks_slot = runs_inline && step_due.is_some_and(|due| due <= now);
-        if lacks_slot && journal.cancellation.is_none() {
-            return Transition::Yield;
-        } else if lacks_slot {
-            // The cancellation came too late, but the store would resume the workflow at once.
-            step_due = Some(now.plus(POLL_INTERVAL));
+        // A dead letter keeps its signals for the requeue.
+        if outcome.failure().is_none() {
+            self.report_unread_signals(journal);
         }
-
-        let (deadline, offer) = (journal.deadline(self.ctx.policy().timeout), self.next_offer(journal));
-        let until = [timer, deadline, step_due, offer].into_iter().flatten().min();
-        // A retry shows the error to operators, but nothing ends it early.
-        let waits_only_for_time = !execution.awaits_store() && offer.is_none();
-        match inline::pending_failure(execution).zip(until).filter(|_| waits_only_for_time) {
-            Some((failure, until)) => Transition::Retry { delay: until.since(now), failure },
-            None => Transition::Suspend(Suspension { until, wakes, writes, waits_for }),
-        }
+        outcome
     }
 
     /// Gives the tasks to enqueue their inherited metadata, and checks them before anything is written.
@@ -614,7 +437,7 @@ impl Attempt<'_> {
         // The store keeps the entries after the cursor, so the cursor must be past the activations of this attempt.
         let history = self.store.history(&self.program.id, &journal.cursor).await?;
         if !journal.catch_up(history) || journal.is_being_cancelled() {
-            return Err(Abort::Refused);
+            return Err(Abort::Outdated);
         }
 
         let (begin, kept) = journal.new_history(journal.first_after_requeue, journal.round.saturating_add(1));
@@ -736,7 +559,7 @@ impl Attempt<'_> {
     }
 
     async fn advance(&self, request: AdvanceRequest) -> Result<(), Abort> {
-        if self.call_store(|| self.store.advance(request.clone())).await? { Ok(()) } else { Err(Abort::Refused) }
+        if self.call_store(|| self.store.advance(request.clone())).await? { Ok(()) } else { Err(Abort::Outdated) }
     }
 
     async fn cancel_open_steps(&self, journal: &Journal, steps: BTreeSet<Number>) -> Result<(), StoreError> {
@@ -783,11 +606,11 @@ fn keyed_detached_names(tasks: &[NewTask]) -> HashMap<Number, String> {
 }
 
 fn resume_at_once(&Journal { now, wakes, writes, .. }: &Journal) -> AttemptOutcome {
-    suspend(Transition::Suspend(Suspension { until: Some(now), wakes, writes, waits_for: String::new() }))
+    suspend(Suspension { until: Some(now), wakes, writes, ..Suspension::default() })
 }
 
-fn suspend(transition: Transition) -> AttemptOutcome {
-    AttemptOutcome::Suspend(Suspended(Box::new(transition)))
+fn suspend(suspension: Suspension) -> AttemptOutcome {
+    AttemptOutcome::Suspend(Suspended(Box::new(suspension)))
 }
 
 /// Returns the time until the next attempt of a blocked workflow.
