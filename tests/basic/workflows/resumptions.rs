@@ -59,7 +59,7 @@ async fn a_pause_holds_resumptions_until_the_queue_is_resumed(w: &World) {
     held.signal(GO, ()).await.unwrap();
     cancelled.cancel("").await.unwrap();
     fixture.reaches(&cancelled, Status::Cancelled).await;
-    assert_eq!(w.status(held.id()).await, Status::Waiting);
+    assert_eq!(w.status(held.id()).await, Status::Queued);
     w.resume("default").await;
     held.result(TIMEOUT).await.unwrap();
     worker.stop().await;

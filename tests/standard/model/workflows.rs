@@ -278,7 +278,7 @@ impl Model {
         let task = self.task(workflow);
         let is_first = !std::mem::replace(&mut task.cancel_requested, true);
         match task.status {
-            Status::Queued if is_first => {
+            Status::Queued if is_first || force => {
                 task.suspect = false;
                 task.reclaimed = false;
                 task.settled_by = None;
@@ -286,7 +286,7 @@ impl Model {
             }
             Status::Queued => {}
             Status::Running => task.interrupted = task.grant,
-            _ => self.resume(workflow),
+            _ => self.promote_task(workflow),
         }
         if is_first || force {
             self.append(workflow, Entry::Cancel { force }, true);
@@ -298,16 +298,8 @@ impl Model {
         flow.entries.push(entry);
         flow.wakes += usize::from(resumes);
         if resumes && self.task(workflow).suspended {
-            self.resume(workflow);
+            self.promote_task(workflow);
         }
-    }
-
-    fn resume(&mut self, workflow: usize) {
-        let now = self.now;
-        let task = self.task(workflow);
-        task.suspended = false;
-        task.due = now;
-        task.has_timer = false;
     }
 
     /// Promotes and delivers started workflows. `actual` decides between those that became ready in the same operation.

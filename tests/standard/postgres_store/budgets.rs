@@ -73,7 +73,7 @@ async fn a_workflow_of_five_steps_stays_within_its_calls_and_wal() {
     let w = World::postgres().await.through(&url_of(&server, "jobs"), PostgresOptions::default());
     let fixture = WorkerFixture::new(&w);
     let worker = fixture.worker().await;
-    for (is_inline, budget) in [(true, (9, 10_000)), (false, (23, 56_000))] {
+    for (is_inline, budget) in [(true, (8, 9_000)), (false, (13, 52_000))] {
         admin.run("SELECT pg_stat_statements_reset()");
         for _ in 0..WORKFLOWS {
             budget_chain::enqueue(is_inline).on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap();

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use dtq::store::{Claim, ClaimKind, HistoryCursor, RenewOutcome, Settlement, SignalRequest, Suspension, Transition};
+use dtq::store::{
+    AdvanceRequest, Claim, ClaimKind, HistoryCursor, RenewOutcome, Settlement, SignalOutcome, SignalRequest,
+    Suspension, Transition,
+};
 use dtq::types::limits::LimitChanges;
 use dtq::types::{Delivery, NewTask, OnDeadLetter, Status, WorkflowStep};
 use dtq_tests::workflow_requests::{first_advance, json};
@@ -123,13 +126,15 @@ async fn a_task_does_not_wait_for_one_that_ends_meanwhile() {
 }
 
 #[tokio::test]
-async fn plain_tasks_and_renewals_do_not_wait_for_the_lock_of_their_queue() {
+async fn plain_tasks_inline_steps_and_renewals_do_not_wait_for_the_lock_of_their_queue() {
     let w = World::postgres().await;
     let keyed = w.running(task("a").unique("key")).await;
     let blocker = w.schema().unwrap().session();
     blocker.run("BEGIN; SELECT FROM queues FOR NO KEY UPDATE");
     promptly("the calls end", async {
         w.succeed(&w.running(task("a")).await).await;
+        let workflow = w.running(task("flow").workflow()).await;
+        assert!(w.store().advance(first_advance(&workflow.lease, Vec::new())).await.unwrap());
         assert_eq!(w.renew(&[&keyed.lease]).await, [RenewOutcome::Renewed]);
         w.heartbeat(info("w"), TIMEOUT).await;
         w.enqueue(task("a").queue("other").unique("key")).await;
@@ -183,6 +188,27 @@ async fn a_workflow_is_not_suspended_past_a_signal_or_the_end_of_its_step() {
             2
         );
     }
+}
+
+#[tokio::test]
+async fn a_write_without_the_lock_of_the_queue_misses_neither_a_signal_nor_the_end_of_a_step() {
+    let w = World::postgres().await;
+    let workflow = w.running(task("flow").workflow()).await;
+    let id = &workflow.lease.task_id;
+    call_step(&w, &workflow, task("step")).await;
+    let step = w.claim_one().await;
+    let store = w.store();
+    let write = |writes, closes_after| {
+        store.advance(AdvanceRequest { writes, closes_after, ..first_advance(&workflow.lease, Vec::new()) })
+    };
+    let (written, ()) = interleave_at(&w, "history", write(1, None), w.succeed(&step)).await;
+    assert!(written.unwrap());
+
+    let signal =
+        store.signal(SignalRequest { workflow: id.clone(), id: "1".into(), name: "go".into(), value: json("1") });
+    let (closed, signalled) = interleave_at(&w, "history", write(2, Some(0)), signal).await;
+    assert_eq!((closed.unwrap(), signalled.unwrap()), (true, SignalOutcome::Finished(Status::Running)));
+    assert_eq!(store.history(id, &HistoryCursor::default()).await.unwrap().entries.len(), 4);
 }
 
 #[tokio::test]

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use dtq::store::{
-    Claim, ClaimKind, HistoryCursor, HistoryEntry, RenewOutcome, SettleOutcome, SignalOutcome, SignalRequest,
-    Suspension, SuspensionKind, TaskAction, Transition,
+    AdvanceRequest, Claim, ClaimKind, HistoryCursor, HistoryEntry, RenewOutcome, SettleOutcome, Settlement,
+    SignalOutcome, SignalRequest, Suspension, SuspensionKind, TaskAction, Transition,
 };
 use dtq::types::event::EventKind;
 use dtq::types::{Delivery, ErrorKind, Failure, Status, Timestamp};
@@ -183,6 +183,7 @@ async fn a_backoff_is_a_failure_that_an_operator_can_end(w: &World) {
         w.settle_to(&workflow, backoff.clone(), Status::Retrying).await;
     }
     let record = w.record(id).await;
+    assert_eq!((&record.waits_for, record.due_at.is_some()), (&None, true));
     assert_eq!(Vec::from_iter(record.attempts.into_iter().map(|attempt| attempt.failure)), [failure]);
     assert!(w.store().queue_status(id.queue()).await.unwrap().failing_since.is_some());
 
@@ -192,7 +193,53 @@ async fn a_backoff_is_a_failure_that_an_operator_can_end(w: &World) {
     assert!(matches!(history.entries[..], [_, (_, HistoryEntry::RunNow)]), "{history:?}");
 }
 
+async fn a_write_and_its_suspension_have_the_same_effect_in_one_call_or_two(w: &World) {
+    for is_refused in [false, true] {
+        let workflow = started_workflow(w).await;
+        let id = &workflow.lease.task_id;
+        if is_refused {
+            w.cancel(id).await;
+        }
+        let write = AdvanceRequest { writes: 1, unless_cancelled: true, ..first_advance(&workflow.lease, Vec::new()) };
+        let transition = Transition::Suspend(Suspension { writes: 2, ..Suspension::default() });
+        let settlement = Settlement { delivery: workflow.clone(), transition: transition.clone() };
+        // The second round is the repetition after a lost reply.
+        for _ in 0..2 {
+            if !w.store().advance_and_settle(write.clone(), &settlement).await.unwrap() {
+                w.settle_to(&workflow, transition.clone(), Status::Waiting).await;
+            }
+            assert_eq!(w.status(id).await, Status::Waiting);
+        }
+        let writes = w.store().history(id, &HistoryCursor::default()).await.unwrap().writes;
+        assert_eq!((writes, resumptions(w).await.len()), if is_refused { (1, 1) } else { (2, 0) });
+    }
+}
+
+async fn a_delivered_history_equals_the_stored_one(w: &World) {
+    for text in ["\0\u{1}\\u0000\"\n".to_owned(), "long".repeat(1000)] {
+        let workflow = started_workflow(w).await;
+        let id = &workflow.lease.task_id;
+        let cursor = w.store().history(id, &HistoryCursor::default()).await.unwrap().end;
+        w.settle_to(&workflow, suspension(SuspensionKind::Idle, None), Status::Waiting).await;
+        let value = serde_json::value::to_raw_value(&text).unwrap();
+        w.store()
+            .signal(SignalRequest { id: "1".into(), workflow: id.clone(), name: "go".into(), value })
+            .await
+            .unwrap();
+        assert_eq!(w.status(id).await, Status::Queued);
+
+        let Some(delivered) = resumptions(w).await.remove(0).history else { continue };
+        let outdated = HistoryCursor { fingerprint: "1".into(), ..cursor.clone() };
+        for cursor in [HistoryCursor::default(), cursor, outdated] {
+            let stored = w.store().history(id, &cursor).await.unwrap();
+            assert_eq!(format!("{:?}", delivered.after(&cursor)), format!("{stored:?}"));
+        }
+    }
+}
+
 on_all_stores! {
+    a_write_and_its_suspension_have_the_same_effect_in_one_call_or_two,
+    a_delivered_history_equals_the_stored_one,
     a_workflow_that_yields_waits_behind_the_other_tasks,
     a_workflow_that_yields_again_goes_to_the_front,
     a_timer_resumes_a_workflow_that_has_yielded_or_backs_off,

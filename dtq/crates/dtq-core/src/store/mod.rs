@@ -88,8 +88,8 @@ pub use transactions::{Selection, TransactionOutcome, TransactionRequest, Transa
 pub use workers::{Fleet, Heartbeat, HeartbeatReply, HeartbeatScope, Member, WorkerStore, read_relay};
 pub use workflows::{
     AdvanceRequest, CancelMode, CancelStepsRequest, FailureStage, History, HistoryCursor, HistoryEntry, KeptStep,
-    MAX_STEPS_PER_TASK, MAX_UNREAD_SIGNALS, Milestone, Replacement, SignalOutcome, SignalRequest, StepEnd, StepStore,
-    Suspension, SuspensionKind, WorkflowStore,
+    MAX_STEPS_PER_TASK, MAX_UNREAD_SIGNALS, Milestone, Replacement, ShortHistory, SignalOutcome, SignalRequest,
+    StepEnd, StepStore, Suspension, SuspensionKind, WorkflowStore,
 };
 
 use crate::types::Timestamp;

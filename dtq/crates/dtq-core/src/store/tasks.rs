@@ -418,7 +418,7 @@ pub enum Transition {
         /// Why the attempt failed.
         failure: Failure,
     },
-    /// A workflow waits until the given time, or until an entry of its history resumes it. Its status meanwhile depends
+    /// A workflow waits until the given time, or until an entry of its history makes it `queued`. Its status meanwhile depends
     /// on the [`SuspensionKind`].
     Suspend(Suspension),
     /// `running` to `dead_lettered`, or to `failed` if the policy disables dead letters. The same transition enqueues

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::errors::Result;
+use super::tasks::Settlement;
 use crate::types::{Failure, Lease, NewTask, QueueName, Status, TaskId, Timestamp};
 
 /// The maximum number of signals that a workflow may have left unread.
@@ -59,6 +60,15 @@ pub trait StepStore: Send + Sync {
     /// If an existing task owns the step's key, the step waits for that task and gets its outcome. The step fails
     /// instead if the arguments differ, or if either of them [has a compensation](crate::types::StepKind::Undoable).
     async fn advance(&self, advance: AdvanceRequest) -> Result<bool>;
+
+    /// Like [`advance`](Self::advance), for the write that a suspension follows. A store may apply that settlement in
+    /// the same transition, which saves a call.
+    ///
+    /// Returns false if the caller must still send the settlement. That is right even if the write was refused, because
+    /// of [`Suspension::writes`].
+    async fn advance_and_settle(&self, advance: AdvanceRequest, _settlement: &Settlement) -> Result<bool> {
+        self.advance(advance).await.map(|_| false)
+    }
 
     /// Returns the unfinished steps of a workflow: the number of the step, and its task. On a cluster, a step is left
     /// out until the queue of its task has reported the id.
@@ -135,6 +145,24 @@ impl History {
     /// Returns the position of the first of [`History::entries`].
     pub fn start(&self) -> usize {
         self.end.position.saturating_sub(self.entries.len())
+    }
+}
+
+/// A whole history that comes with a delivery.
+#[derive(Debug, Clone)]
+pub struct ShortHistory {
+    /// All entries, and the counters.
+    pub whole: History,
+    /// The cursor after each entry.
+    pub cursors: Vec<HistoryCursor>,
+}
+
+impl ShortHistory {
+    /// Returns what [`WorkflowStore::history`] would have returned for a cursor.
+    pub fn after(&self, cursor: &HistoryCursor) -> History {
+        let known = if self.cursors.contains(cursor) { cursor.position } else { 0 };
+        let entries = self.whole.entries.iter().skip(known).cloned().collect();
+        History { entries, end: self.whole.end.clone(), ..self.whole }
     }
 }
 
@@ -290,7 +318,7 @@ pub struct Suspension {
     pub until: Option<Timestamp>,
     /// The [`History::wakes`] that the attempt has read. If there are more by now, the workflow is due at once.
     pub wakes: u64,
-    /// The [`History::writes`] after the attempt. If a failover has lost some, the workflow is due at once.
+    /// The [`History::writes`] after the attempt. If the store lacks some, the workflow is due at once.
     pub writes: u64,
     /// The steps and signals that it waits for, as display text.
     pub waits_for: String,

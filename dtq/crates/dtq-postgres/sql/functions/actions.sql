@@ -213,7 +213,7 @@ BEGIN
                 PERFORM promote(_task);
             END IF;
         WHEN 'change' THEN PERFORM change_task(_task, _action);
-        WHEN 'drop_signals' THEN PERFORM append_entries(_task.id, ARRAY['"drop_signals"']), wake(_task.id);
+        WHEN 'drop_signals' THEN PERFORM wake(_task.id), append_entries(_task.id, ARRAY['"drop_signals"']);
         WHEN 'requeue' THEN PERFORM requeue(_task, _action, _payload);
         WHEN 'discard' THEN PERFORM discard_dead_letter(_task);
         WHEN 'purge' THEN PERFORM delete_records(_task.queue, ARRAY[_task.id]);

@@ -191,28 +191,43 @@ END $$;
 
 -- Returns false if the write is refused, because the worker has lost its lease, has an outdated history, or has missed
 -- a cancellation or a signal. Returns NULL if the call must be repeated, because another queue is locked or a request
--- must be applied first.
+-- must be applied first. A `settlement` in the request ends the attempt after the write.
+--
+-- A write that concerns no other task comes without `locks`. The lock on its row in `workflows` is then enough, because
+-- whoever appends to a running workflow's history or ends its lease takes that too.
 CREATE FUNCTION advance(_queue queues, _request jsonb, _attachments bytea[]) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     _lease lease := jsonb_populate_record(NULL::lease, _request);
-    _task tasks := lock_task((SELECT id FROM leased_task(_lease)));
-    _writes bigint := coalesce((workflow_of(_task.id)).writes, 0);
+    _known_writes bigint := _request -> 'writes';
     _arguments bytea := _attachments[1];  -- NULL unless it continues as new
     _entry bytea := _attachments[2];
     _rest bytea[] := _attachments[3:];    -- the entries that a replacement keeps, or else the payloads of the tasks
+    _own workflows;
+    _task tasks;
 BEGIN
-    IF _task.lease IS NULL THEN
+    IF _request -> 'locks' THEN
+        _queue := lock_queue(_queue.id);
+    END IF;
+    IF _known_writes = 0 THEN
+        -- It may have no row in `workflows` yet.
+        PERFORM FROM tasks WHERE id = id_of(_lease.id) AND NOT workflow_started FOR NO KEY UPDATE;
+    END IF;
+    SELECT * INTO _own FROM workflows WHERE task = id_of(_lease.id) FOR NO KEY UPDATE;
+    SELECT * INTO _task FROM leased_task(_lease);
+
+    IF _task.id IS NULL THEN
         RETURN false;
-    ELSIF _writes > (_request -> 'writes')::bigint THEN
-        -- The reply to an earlier copy of this call was lost.
-        RETURN true;
-    ELSIF _writes < (_request -> 'writes')::bigint OR NOT has_cursor(_task.id, _request -> 'read') THEN
+    ELSIF _own.writes > _known_writes THEN
+        -- The reply to an earlier copy of this call was lost. If that had brought this settlement, the lease would have
+        -- ended, so the worker must still send it.
+        RETURN NOT _request ? 'settlement';
+    ELSIF coalesce(_own.writes, 0) < _known_writes OR NOT has_cursor(_task.id, _request -> 'read') THEN
         RETURN false;
     ELSIF _task.cancel_reason IS NOT NULL
           AND ((_request -> 'unless_cancelled')::boolean OR NOT _task.workflow_started)
     THEN
         RETURN false;
-    ELSIF _request ? 'closes_after' AND (workflow_of(_task.id)).signals > (_request -> 'closes_after')::bigint THEN
+    ELSIF _request ? 'closes_after' AND _own.signals > (_request -> 'closes_after')::bigint THEN
         RETURN false;
     ELSIF _request ? 'closes_after' AND first_commit(_queue) IS NOT NULL AND are_mentioned(_queue, _request) THEN
         -- A signal may have committed while this call waited for the lock.
@@ -222,7 +237,7 @@ BEGIN
     END IF;
 
     IF NOT _task.workflow_started THEN
-        INSERT INTO workflows (task, queue) VALUES (_task.id, _queue.id) ON CONFLICT DO NOTHING;
+        INSERT INTO workflows (task, queue) SELECT _task.id, _queue.id WHERE _own.task IS NULL;
         UPDATE tasks SET workflow = true, workflow_started = true, max_attempts = NULL, expires_at = NULL
         WHERE id = _task.id;
     END IF;
@@ -249,6 +264,12 @@ BEGIN
         IF _request -> 'batches' <> '[]' THEN
             PERFORM enqueue_steps(_request -> 'batches', _rest);
         END IF;
+    END IF;
+
+    IF _request ? 'settlement' THEN
+        PERFORM settle_one(jsonb_populate_record(NULL::settlement, _request -> 'settlement'), _result => NULL);
+        PERFORM note_free_permits(_queue, jsonb_build_array(_request -> 'settlement'))
+        WHERE _queue.concurrency IS NOT NULL OR _queue.revision > 0;
     END IF;
     RETURN true;
 END $$;

@@ -73,7 +73,7 @@ BEGIN
         PERFORM finish_as_cancelled(_task, _task.cancel_reason);
         RETURN 'done';
     ELSIF _task.status < 'queued' THEN
-        PERFORM resume(_task);
+        PERFORM promote(_task);
     ELSIF _task.status = 'running' THEN
         -- Its worker may be running an inline step.
         INSERT INTO cancellations (queue, task) VALUES (_task.queue, _task.id);

@@ -1,12 +1,11 @@
 -- The history of a workflow, its signals, and how it is suspended and woken. The caller holds the lock of its queue.
+-- Before it appends to the history, it also locks or updates the row in `workflows`, because of `advance`.
 
 -- All fields are NULL for a task without a history.
 CREATE FUNCTION workflow_of(_task bigint, OUT _workflow workflows) LANGUAGE plpgsql STABLE AS $$
 BEGIN
     SELECT * INTO _workflow FROM workflows WHERE task = _task;
 END $$;
-
-CREATE FUNCTION has_history(_task bigint) RETURNS boolean STABLE RETURN (workflow_of(_task)).task IS NOT NULL;
 
 CREATE FUNCTION has_committed(_task tasks) RETURNS boolean STABLE
 RETURN _task.workflow_started AND (workflow_of(_task.id)).has_committed;
@@ -33,7 +32,7 @@ BEGIN
 END $$;
 
 CREATE FUNCTION has_cursor(_workflow bigint, _cursor jsonb) RETURNS boolean STABLE
-RETURN cursor_at(_workflow, (_cursor -> 'position')::bigint) = _cursor;
+RETURN _cursor -> 'position' = '0' OR cursor_at(_workflow, (_cursor -> 'position')::bigint) = _cursor;
 
 -- Returns the entries after a cursor, or all if the cursor is outdated. It is STABLE, so all its statements have one
 -- snapshot.
@@ -48,6 +47,20 @@ BEGIN
                              'signals', coalesce(_own.signals, 0)),
            array_agg(convert_to(to_millis(at) || ' ' || entry, 'UTF8'))
     INTO _reply FROM (SELECT * FROM history WHERE task = _own.task AND position > _known ORDER BY position) AS entries;
+END $$;
+
+-- Returns `Delivery::history`, or NULL if the history has many entries or a long one.
+CREATE FUNCTION short_history(_workflow bigint) RETURNS json LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    _max_entries constant int := 24;
+    _max_bytes constant int := 2048;
+    _own workflows := workflow_of(_workflow);
+BEGIN
+    RETURN json_build_object('writes', _own.writes, 'wakes', _own.wakes, 'signals', _own.signals,
+                             'entries', json_agg(json_build_array(to_millis(at), nonce, entry) ORDER BY position))
+    FROM (SELECT position, at, nonce, CASE WHEN octet_length(entry) <= _max_bytes THEN entry END AS entry
+          FROM history WHERE task = _workflow ORDER BY position LIMIT _max_entries + 1) AS first
+    HAVING count(*) <= _max_entries AND count(*) = count(entry);
 END $$;
 
 -- Replaces the first `_count` entries. A new entry without a time gets the current one.
@@ -66,23 +79,14 @@ BEGIN
     SELECT _workflow, cardinality(_entries) + ordinality, at, entry FROM unnest(_later) WITH ORDINALITY;
 END $$;
 
--- Makes a suspended, retrying or delayed workflow due now.
-CREATE FUNCTION resume(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
-BEGIN
-    _task.due_at := clock();
-    _task.waiting_since := _task.due_at;
-    _task.due_is_absolute := false;
-    PERFORM save(_task), track_resumption(_task);
-END $$;
-
--- Counts reasons to resume a workflow, and resumes it if it is suspended.
+-- Counts reasons to resume a workflow, and makes it ready if it is suspended.
 CREATE FUNCTION wake(_workflow bigint, _reasons bigint DEFAULT 1) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _own workflows;
 BEGIN
     UPDATE workflows SET wakes = wakes + _reasons WHERE task = _workflow RETURNING * INTO _own;
     IF _own.waits_for IS NOT NULL THEN
-        PERFORM resume(lock_task(_workflow));
+        PERFORM promote(lock_task(_workflow));
     ELSIF _own.writes > 0 AND (SELECT level >= front_level() FROM tasks WHERE id = _workflow) THEN
         -- It has yielded, and waits among the ordinary tasks. A claim of resumptions takes it from there.
         UPDATE workflows SET resume_at = clock() WHERE task = _workflow;
@@ -155,6 +159,8 @@ DECLARE
     _token text := concat_ws(' ', 'signal', _request ->> 'workflow', _request ->> 'id');
     _task tasks := lock_record(resolve_id(_request ->> 'workflow'));
 BEGIN
+    -- `advance` may be closing the workflow.
+    PERFORM FROM workflows WHERE task = _task.id FOR NO KEY UPDATE;
     IF receipt_age(_queue.id, _token) IS NOT NULL THEN
         RETURN '"stored"';
     ELSIF (_task.queue = _queue.id) IS NOT TRUE THEN

@@ -18,7 +18,8 @@ RETURN json_build_object(
     'requeued_at', to_millis(_task.requeued_at), 'requeues', _task.requeues, 'earlier_attempts', _task.earlier_attempts,
     'cancel_requested', _task.status <= 'running' AND _task.cancel_reason IS NOT NULL,
     'is_step', _task.is_step, 'is_shared', _task.is_shared, 'workflow_started', _task.workflow_started,
-    'waits_for', CASE WHEN _task.workflow_started THEN (workflow_of(_task.id)).waits_for END,
+    'waits_for', CASE WHEN _task.workflow_started AND _task.status = 'waiting'
+                      THEN (workflow_of(_task.id)).waits_for END,
     'failures', coalesce(last_items(_task.failures, _failures), '{}'));
 
 -- Returns the records of tasks. Each has three attachments: its payload, its result and its checkpoint.

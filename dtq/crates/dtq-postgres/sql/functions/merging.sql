@@ -114,7 +114,7 @@ BEGIN
     IF _last.status IN ('waiting', 'delayed') THEN
         PERFORM merge_into(earlier, _call, _payload)
         FROM lock_task(first_in_order(_queue.id, _call.unique_key, _call.name, _merges => true)) AS earlier
-        WHERE earlier.id <> _last.id AND earlier.status < 'running' AND NOT has_history(earlier.id);
+        WHERE earlier.id <> _last.id AND earlier.status < 'running' AND (workflow_of(earlier.id)).task IS NULL;
     END IF;
     IF merge_into(_last, _call, _payload) THEN
         RETURN insert_task(_queue, _call, _payload);
@@ -135,7 +135,7 @@ CREATE FUNCTION successor_of(_task tasks, _would_run_again boolean) RETURNS task
 DECLARE
     _successor tasks;
 BEGIN
-    IF _task.ordering = 'merge' AND NOT has_history(_task.id) THEN
+    IF _task.ordering = 'merge' AND (workflow_of(_task.id)).task IS NULL THEN
         _successor := lock_task(last_in_order(_task.queue, 'merge', _task.unique_key, _task.name));
     END IF;
     IF _successor.id IS NULL OR _successor.status >= 'queued' THEN

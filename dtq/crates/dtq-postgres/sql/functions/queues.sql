@@ -6,11 +6,13 @@
 --   - a claim while no queued task has a group or a limit, and nothing is due
 --   - a success without a key, an order or a step
 --   - a renewal
+--   - a write of a workflow that enqueues nothing; see `advance`
 --
 -- There is no deadlock, because a transaction waits for locks only in this order:
 --   1. rows of `locks`, beginning with the one named 'numbers'
 --   2. queues, by id; see `also_lock`
---   3. the tasks of those queues; without the queue's lock, it either skips locked tasks or locks only one
+--   3. the tasks of those queues, and their rows in `workflows`; without the queue's lock, it either skips locked
+--      tasks or locks only one
 --   4. rows of `totals`, by queue
 --
 -- A call records its locks in `dtq.*` settings, which contracts.sql lists.

@@ -52,7 +52,8 @@ BEGIN
         FROM unnest(_ends) WITH ORDINALITY GROUP BY 1, 2
     LOOP
         CONTINUE WHEN NOT also_lock(_own.workflow_queue);
-        CONTINUE WHEN NOT has_history(_own.workflow);
+        PERFORM FROM workflows WHERE task = _own.workflow FOR NO KEY UPDATE;
+        CONTINUE WHEN NOT FOUND;
         PERFORM append_entries(_own.workflow, _own.entries);
         IF _own.commits THEN
             UPDATE workflows SET has_committed = true WHERE task = _own.workflow;

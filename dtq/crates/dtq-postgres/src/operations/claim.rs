@@ -1,10 +1,14 @@
 //! The client's side of claim.sql, and the renewal of leases.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dtq_core::store::remote::read_schedule;
-use dtq_core::store::{BATCH, Claim, ClaimReply, DueSchedule, LostAttempt, RenewOutcome, Renewal, Result, StoreError};
+use dtq_core::store::{
+    BATCH, Claim, ClaimReply, DueSchedule, History, HistoryCursor, HistoryEntry, LostAttempt, RenewOutcome, Renewal,
+    Result, ShortHistory, StoreError,
+};
 use dtq_core::types::{Delivery, Lease, Metadata, Policy, Priority, TaskId, Timestamp};
 use serde::Deserialize;
 use serde_json::Value;
@@ -74,6 +78,7 @@ struct StartedTask {
     has_checkpoint: bool,
     concerns_others: bool,
     step: Option<Step>,
+    history: Option<DeliveredHistory>,
     ready_at: Time,
     expires_at: Option<Time>,
     #[serde(flatten)]
@@ -85,6 +90,29 @@ struct StartedTask {
 struct Step {
     protects_steps: bool,
     deadline: Option<Time>,
+}
+
+/// The result of `short_history`. An entry has its time, its nonce and its text.
+#[derive(Deserialize)]
+struct DeliveredHistory {
+    entries: Option<Vec<(Time, i64, String)>>,
+    writes: Option<u64>,
+    wakes: Option<u64>,
+    signals: Option<u64>,
+}
+
+impl DeliveredHistory {
+    fn read_at(self, now: Timestamp) -> Arc<ShortHistory> {
+        let mut cursors = Vec::new();
+        let mut entries = Vec::new();
+        for (at, nonce, entry) in self.entries.into_iter().flatten() {
+            entries.push((at.into(), HistoryEntry::read(&entry)));
+            cursors.push(HistoryCursor { position: entries.len(), fingerprint: nonce.to_string() });
+        }
+        let end = cursors.last().cloned().unwrap_or_default();
+        let [writes, wakes, signals] = [self.writes, self.wakes, self.signals].map(Option::unwrap_or_default);
+        Arc::new(ShortHistory { whole: History { entries, end, now, writes, wakes, signals }, cursors })
+    }
 }
 
 #[derive(Deserialize)]
@@ -192,6 +220,7 @@ impl StartedTask {
             resumes: self.has_checkpoint,
             protects_steps: step.protects_steps,
             step_deadline: step.deadline.map(Timestamp::from),
+            history: self.history.map(|history| history.read_at(now)),
             metadata: self.metadata.unwrap_or_default(),
         }
     }

@@ -53,7 +53,7 @@ impl PostgresStore {
 }
 
 /// Returns a value of the SQL type `settlement`.
-fn settlement_json(settlement: &Settlement) -> Value {
+pub(super) fn settlement_json(settlement: &Settlement) -> Value {
     let Settlement { delivery, transition } = settlement;
     let outcome = match transition {
         Transition::Succeeded { .. } => object! { "outcome": "succeeded" },

@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 
 use async_trait::async_trait;
 use dtq_core::store::remote::{cancel_reason, encode_entry};
-use dtq_core::store::{AdvanceRequest, BATCH, CancelStepsRequest, HistoryEntry, Result, StepStore};
+use dtq_core::store::{AdvanceRequest, BATCH, CancelStepsRequest, HistoryEntry, Result, Settlement, StepStore};
 use dtq_core::types::{Lease, NewTask, QueueName, TaskId, Timestamp, WorkflowStep};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::claim::lease_json;
+use super::claim::{concerns_others, lease_json};
 use super::enqueue::{call_json, fingerprint, has_key_or_order};
+use super::settle::settlement_json;
 use crate::PostgresStore;
 use crate::json::{bigint, merge, object};
 
@@ -28,14 +29,14 @@ impl PostgresStore {
             .send()
             .await
     }
-}
 
-#[async_trait]
-impl StepStore for PostgresStore {
-    async fn advance(&self, advance: AdvanceRequest) -> Result<bool> {
+    async fn send_advance(&self, advance: AdvanceRequest, settlement: Option<&Settlement>) -> Result<bool> {
         let AdvanceRequest { lease, tasks, .. } = &advance;
         let previous_queues = tasks.iter().filter_map(|task| Some(task.step.as_ref()?.previous.as_ref()?.queue()));
+        let only_appends = tasks.is_empty() && advance.replace.is_none() && advance.milestone.is_none();
         let progress = object! {
+            "locks": !only_appends || settlement.is_some() || concerns_others(lease),
+            "settlement": settlement.map(settlement_json),
             "read": advance.read,
             "writes": bigint(advance.writes),
             "handled_signals": bigint(advance.handled_signals),
@@ -68,6 +69,17 @@ impl StepStore for PostgresStore {
         };
         let call = self.call("advance", merge(request, changes)).in_queue(lease.task_id.queue());
         call.attach([arguments].into_iter().chain(attachments.iter().map(Some))).send().await
+    }
+}
+
+#[async_trait]
+impl StepStore for PostgresStore {
+    async fn advance(&self, advance: AdvanceRequest) -> Result<bool> {
+        self.send_advance(advance, None).await
+    }
+
+    async fn advance_and_settle(&self, advance: AdvanceRequest, settlement: &Settlement) -> Result<bool> {
+        self.send_advance(advance, Some(settlement)).await
     }
 
     async fn unfinished_steps(&self, workflow: &TaskId) -> Result<Vec<(u32, TaskId)>> {

@@ -127,7 +127,6 @@ end
 
 -- Calls `promote(task)` for due tasks, up to a batch and a number of bytes. For `others` see `due.take`.
 function backlog.promote_due(q, promote, others)
-  -- All tasks are read first, because the expiry of a step changes the record of its workflow.
   local found = {}
   local bytes = 0
   due.take(q, function(id)
@@ -142,10 +141,9 @@ function backlog.promote_due(q, promote, others)
   end, others)
 
   for _, task in ipairs(found) do
-    -- The expiry of a step may have given it a new due time.
-    if task.status == 'waiting' then due.remove_task(q, task) end
     due.update_urgent(q, task, false)
-    promote(task)
+    -- The expiry of a step may have made its workflow ready.
+    if not task.record.suspended or tasks.find_unfinished(q, task.id).record.status then promote(task) end
   end
   due.flush(q)
 end

@@ -554,7 +554,7 @@ function tasks.describe(task, failures)
   return cjson.encode({
     status = task.status, name = task.name, options = task.options, failures = failures, since = since,
     due = record.due, started = record.started, ended = record.ended, discarded = record.discarded,
-    worker = record.worker, cancel = record.cancel, suspended = record.suspended,
+    worker = record.worker, cancel = record.cancel, suspended = task.status == 'waiting' and record.suspended or nil,
     is_started_workflow = tasks.is_started_workflow(task) or nil,
     wants_dead_letter = flags.has(task, flags.WANTS_DEAD_LETTER) or nil,
     has_waiters = flags.has(task, flags.WAITERS) or nil,

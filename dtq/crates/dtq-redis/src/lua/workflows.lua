@@ -27,6 +27,7 @@
 -- many tasks. The task that a step creates stores this list in its `step` option. The flags of a task say which of the
 -- keys above exist, and who needs the task.
 
+local backlog = require('backlog')
 local due = require('due')
 local flags = require('flags')
 local parse = require('parse')
@@ -71,14 +72,10 @@ function workflows.mark(q, task, flag)
   if flags.set(task, flag) then workflows.update(q, task) end
 end
 
--- Makes a workflow due that waits for an entry, a retry or a time.
+-- Makes a workflow ready that waits for an entry, a retry or a time.
 function workflows.resume(q, task)
-  task.record.suspended = nil
-  task.record.due = q.now
-  task.record.delay = 0
-  workflows.update(q, task)
-  due.move_task(q, task.id, task.record)
-  due.set_timer(q, task, q.now)
+  due.remove_task(q, task)
+  backlog.promote(q, task)
 end
 
 -- Adds an entry to a history, without resuming the workflow.
@@ -97,7 +94,7 @@ function workflows.append_and_wake(q, id, entry)
   local task = { id = id, record = {} }
   tasks.attach(task, tasks.text(q, id))
   if task.record.suspended then
-    workflows.resume(q, task)
+    workflows.resume(q, tasks.find_unfinished(q, id))
   elseif task.defect then
     due.hasten(q, id) -- The next claim makes it a dead letter.
   elseif task.record.entry and redis.call('ZSCORE', q.root .. 'timers', id) then

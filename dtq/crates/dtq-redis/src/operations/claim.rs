@@ -184,6 +184,7 @@ fn delivery(claim: &Claim, now: Timestamp, entry: &str, head: Value, payload: Va
         resumes: options.checkpoint,
         protects_steps: options.protects_steps(),
         step_deadline: options.step_deadline(),
+        history: None,
         metadata: options.meta,
         lease: Lease::new(id, attempt, token, entry),
     })

@@ -1,9 +1,9 @@
-//! What the attempt of a workflow needs from its worker to run inline steps.
+//! What the attempt of a workflow needs from its worker, mostly to run inline steps.
 
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use dtq_core::store::Transition;
+use dtq_core::store::{AdvanceRequest, ShortHistory, Transition};
 use dtq_core::types::{NewTask, TaskId};
 use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
@@ -33,6 +33,12 @@ pub(crate) trait InlineHost: Send + Sync + Debug {
 
     /// Notes that the workflow ends without a queued step that would have to be cancelled.
     fn leave_no_steps(&self);
+
+    /// Returns the history that came with the delivery, but only once.
+    fn take_history(&self) -> Option<Arc<ShortHistory>>;
+
+    /// Leaves a write to the worker, which sends it together with the suspension that follows.
+    fn write_with_suspension(&self, write: AdvanceRequest);
 }
 
 /// An attempt of an inline step to run.

@@ -146,7 +146,7 @@ pub(super) fn cancel(txn: &mut QueueTxn<'_>, mut head: Head, reason: &str, force
 
     // A workflow learns of the request from its history. It cancels its steps, and may compensate.
     if head.status.has_due_time() {
-        txn.resume(&head)?;
+        promote_task(txn, &head)?;
     } else if head.status == Status::Running {
         txn.set_flags(head.seq, TaskFlags::INTERRUPTED)?;
     } else if is_first_request || force {

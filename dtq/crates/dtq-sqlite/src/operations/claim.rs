@@ -191,6 +191,10 @@ pub(super) fn promote_task(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<()>
     if head.expired(txn.now) {
         return txn.finish(head, &TaskEnd::by_store(head, Status::Expired, None)).map(drop);
     }
+    // The expiry of a step in the same batch may have made its workflow ready.
+    if head.flags.is_suspended() && txn.by_row(head.seq)?.is_none_or(|current| current.status != head.status) {
+        return Ok(());
+    }
 
     let may_be_successor =
         head.flags.merges_calls() && head.status == Status::Delayed && !head.flags.is_started_workflow();

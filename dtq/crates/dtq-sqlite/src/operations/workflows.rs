@@ -19,6 +19,7 @@ use dtq_core::types::{EventKind, QueueName, Record, Status, TaskId, Timestamp};
 use rusqlite::params;
 use serde_json::value::RawValue;
 
+use super::claim::promote_task;
 use super::transitions::BacklogState;
 use super::{enqueue, steps};
 use crate::database::connection::Connection;
@@ -95,7 +96,7 @@ pub(super) fn waits_for(view: &View<'_>, head: &Head) -> JobResult<Option<String
         let earlier = if head.flags.merges_calls() { Record::WAITS_FOR_KEY } else { Record::WAITS_FOR_GROUP };
         return Ok(Some(earlier.to_owned()));
     }
-    if !head.flags.is_suspended() {
+    if !head.flags.is_suspended() || head.status != Status::Waiting {
         return Ok(None);
     }
     let sql = "SELECT waits FROM workflows WHERE task = ?1";
@@ -239,7 +240,7 @@ impl QueueTxn<'_> {
         Ok(())
     }
 
-    /// Counts a reason to resume a workflow, and resumes it if it is suspended.
+    /// Counts a reason to resume a workflow, and makes it ready if it is suspended.
     pub(super) fn wake(&mut self, workflow: i64) -> JobResult<()> {
         self.wake_for(workflow, 1)
     }
@@ -248,18 +249,10 @@ impl QueueTxn<'_> {
     pub(super) fn wake_for(&mut self, workflow: i64, reasons: u32) -> JobResult<()> {
         self.conn.execute("UPDATE workflows SET wakes = wakes + ?2 WHERE task = ?1", params![workflow, reasons])?;
         match self.by_row(workflow)? {
-            Some(head) if head.flags.is_suspended() => self.resume(&head),
+            Some(head) if head.flags.is_suspended() => promote_task(self, &head),
             Some(head) if head.has_yielded() => self.set_timer(&head, Some(self.now.as_millis())),
             _ => Ok(()),
         }
-    }
-
-    /// Makes a suspended, retrying or delayed workflow due now. It keeps its status until a claim promotes it.
-    pub(super) fn resume(&mut self, head: &Head) -> JobResult<()> {
-        let now = self.now.as_millis();
-        let sql = "UPDATE tasks SET key = ?2, wait_ms = 0, flags = flags & ~?3 WHERE seq = ?1";
-        self.conn.execute(sql, [head.seq, now, TaskFlags::SUSPENDED.bits()])?;
-        self.set_timer(head, Some(now))
     }
 
     /// Suspends a workflow. If a result or a signal has arrived since its worker read the history, it is due at once

@@ -22,7 +22,7 @@ return protocol.operation(function(q, request)
   end
 
   function action.apply(task)
-    -- A workflow that was resumed is no longer suspended, but is waiting until the next claim.
+    -- A workflow that has missed an entry is not suspended, but is waiting until the next claim.
     if task.status == 'waiting'
         and (task.record.suspended or task.record.due and workflows.has_unreadable_signals(q, task)) then
       workflows.resume(q, task)

@@ -3,6 +3,7 @@
 //! [`Executor::start`] registers the lease for renewal. From then on, every path must reach [`Executor::finish`], which
 //! passes a transition to the settler. Otherwise the worker would renew the lease forever. A single task gets there
 //! through `launch`, `attempt`, `run` and `decide`. A batch uses `join_batch` and `run_batch` in place of `attempt`.
+//! Only [`Executor::suspend`] may settle an attempt itself.
 //!
 //! A plain function cannot be stopped, so it may still be running after its attempt has ended. The worker then delays
 //! the settlement if that could start work that must not overlap with the function. This applies to a step that its
@@ -18,7 +19,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dtq_core::internal::simulation::in_process;
 use dtq_core::internal::{boxed, lock};
-use dtq_core::store::{Settlement, StoreError, Transition};
+use dtq_core::store::{AdvanceRequest, Settlement, StoreError, Transition};
 use dtq_core::types::{Backoff, Delivery, ErrorKind, Failure, Lease, Metadata, Record, Status, StepKind, TaskId};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -176,12 +177,36 @@ impl Executor {
             // Code outside of the handler can panic too, and the lease must still be settled. That uses the default
             // backoff, because the task's own backoff function may be what has panicked.
             let mut transition = attempt.unwrap_or_else(|panicked| this.decide(&delivery, &Backoff::DEFAULT, panicked));
+            let last_write = host.as_ref().and_then(|host| lock(&host.last_write).take());
+            if let Some(write) = last_write.filter(|_| matches!(transition, Transition::Suspend(_))) {
+                return boxed(this.suspend(write, Settlement { delivery, transition }, unsettled)).await;
+            }
             let may_have_steps = may_be_workflow && !host.is_some_and(|host| host.leaves_no_steps());
             if may_have_steps && transition.status(delivery.policy.dead_letter).is_terminal() {
                 transition = boxed(this.end_workflow(&delivery, transition)).await;
             }
             this.finish(delivery, transition, Some(unsettled));
         })));
+    }
+
+    /// Sends the last write of a workflow's attempt, and suspends the workflow.
+    async fn suspend(&self, write: AdvanceRequest, settlement: Settlement, unsettled: UnsettledPermit) {
+        let worker = &*self.worker;
+        let sent = worker.abort.run_until_cancelled(worker.store().advance_and_settle(write, &settlement)).await;
+        let Settlement { delivery, transition } = settlement;
+        let transition = match sent {
+            Some(Ok(true)) => {
+                self.count_end(&delivery, &transition);
+                return worker.leases.remove(&delivery.lease);
+            }
+            Some(Ok(false)) => transition,
+            Some(Err(error)) => {
+                let failure = Failure::new(ErrorKind::Error, error.to_string());
+                self.decide(&delivery, &Backoff::DEFAULT, AttemptOutcome::Retry { after: None, failure })
+            }
+            None => Transition::Release,
+        };
+        self.finish(delivery, transition, Some(unsettled));
     }
 
     /// Cancels the steps of a workflow, whatever ends it. Returns the transition that ends it, or another one if its
@@ -199,11 +224,15 @@ impl Executor {
         }
     }
 
+    fn count_end(&self, delivery: &Delivery, transition: &Transition) {
+        if let Some(task) = self.worker.registry.get(&delivery.task) {
+            self.worker.counts.ended(delivery, task.def.name, transition);
+        }
+    }
+
     /// Counts the end of an attempt, and passes it to the settler.
     fn finish(&self, delivery: Delivery, transition: Transition, unsettled: Option<UnsettledPermit>) {
-        if let Some(task) = self.worker.registry.get(&delivery.task) {
-            self.worker.counts.ended(&delivery, task.def.name, &transition);
-        }
+        self.count_end(&delivery, &transition);
         // The receiver outlives the executor. If it did not, the lease would expire and the task would run again.
         let _ = self.finished.send(Finished { settlement: Settlement { delivery, transition }, unsettled });
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dtq_core::internal::simulation::in_process;
 use dtq_core::internal::{boxed, lock};
-use dtq_core::store::{Settlement, Transition};
+use dtq_core::store::{AdvanceRequest, Settlement, ShortHistory, Transition};
 use dtq_core::types::{Backoff, Delivery, ErrorKind, Failure, Lease};
 use futures_util::future::BoxFuture;
 use tracing::Instrument;
@@ -31,8 +31,10 @@ pub(super) struct WorkflowHost {
     executor: Executor,
     delivery: Delivery,
     running: Mutex<Option<RunningPermit>>,
+    history: Mutex<Option<Arc<ShortHistory>>>,
     is_resumption: bool,
     leaves_no_steps: AtomicBool,
+    pub(super) last_write: Mutex<Option<AdvanceRequest>>,
 }
 
 impl std::fmt::Debug for WorkflowHost {
@@ -42,10 +44,16 @@ impl std::fmt::Debug for WorkflowHost {
 }
 
 impl WorkflowHost {
-    pub(super) fn new(executor: Executor, delivery: Delivery, running: RunningPermit) -> Self {
-        let is_resumption = !Arc::ptr_eq(running.semaphore(), &executor.worker.slots.free);
-        let (running, leaves_no_steps) = (Mutex::new(Some(running)), AtomicBool::new(false));
-        Self { executor, delivery, running, is_resumption, leaves_no_steps }
+    pub(super) fn new(executor: Executor, mut delivery: Delivery, running: RunningPermit) -> Self {
+        Self {
+            is_resumption: !Arc::ptr_eq(running.semaphore(), &executor.worker.slots.free),
+            running: Mutex::new(Some(running)),
+            history: Mutex::new(delivery.history.take()),
+            leaves_no_steps: AtomicBool::new(false),
+            last_write: Mutex::default(),
+            executor,
+            delivery,
+        }
     }
 
     pub(super) fn leaves_no_steps(&self) -> bool {
@@ -100,6 +108,14 @@ impl InlineHost for WorkflowHost {
 
     fn leave_no_steps(&self) {
         self.leaves_no_steps.store(true, Ordering::Relaxed);
+    }
+
+    fn take_history(&self) -> Option<Arc<ShortHistory>> {
+        lock(&self.history).take()
+    }
+
+    fn write_with_suspension(&self, write: AdvanceRequest) {
+        *lock(&self.last_write) = Some(write);
     }
 }
 

@@ -224,7 +224,10 @@ impl Attempt<'_> {
     }
 
     async fn read_after(&self, cursor: &HistoryCursor) -> Result<History, StoreError> {
-        self.call_store(|| self.store.history(&self.program.id, cursor)).await
+        match self.inline.host.take_history() {
+            Some(delivered) => Ok(delivered.after(cursor)),
+            None => self.call_store(|| self.store.history(&self.program.id, cursor)).await,
+        }
     }
 
     /// Once inline steps have begun, repeats a call until the store replies. An error would lose their results.
@@ -311,7 +314,7 @@ impl Attempt<'_> {
         let mut must_write = false;
         if !to_cancel.is_empty() {
             if !progress.is_empty() {
-                self.write_progress(execution, take(&mut progress), Vec::new()).await?;
+                self.advance(self.progress_request(execution, take(&mut progress), Vec::new())?).await?;
             }
             self.inline.cancel(&to_cancel);
             self.cancel_open_steps(&execution.journal, to_cancel).await?;
@@ -325,11 +328,14 @@ impl Attempt<'_> {
         if execution.milestone.is_some() || execution.journal.must_extend_timeout(self.ctx.policy().timeout) {
             must_write = true;
         }
-        self.write_batches(execution, progress, must_write).await?;
-        for line in execution.take_lines() {
+        let (lines, report) = (execution.take_lines(), execution.take_report());
+        // Lines and reports follow the write, and a suspended workflow can add none.
+        let suspends = matches!(next, Next::Wait { .. }) && !self.inline.has_begun;
+        self.write_batches(execution, progress, must_write, suspends && lines.is_empty() && report.is_none()).await?;
+        for line in lines {
             self.ctx.log(line);
         }
-        if let Some((fraction, message)) = execution.take_report() {
+        if let Some((fraction, message)) = report {
             self.ctx.progress(fraction, message);
         }
         Ok(())
@@ -388,12 +394,13 @@ impl Attempt<'_> {
     }
 
     /// Writes `progress` and enqueues the new steps, a batch at a time. If `must_write` is true, it writes once even if
-    /// there is no progress.
+    /// there is no progress. If `suspends` is true, the last batch is written together with the suspension.
     async fn write_batches(
         &self,
         execution: &mut Execution,
         mut progress: Progress,
         mut must_write: bool,
+        suspends: bool,
     ) -> Result<(), Abort> {
         let mut seen = execution.journal.cursor.clone();
         loop {
@@ -404,7 +411,12 @@ impl Attempt<'_> {
             }
             must_write = false;
             let names = keyed_detached_names(&tasks);
-            self.write_progress(execution, take(&mut progress), tasks).await?;
+            let request = self.progress_request(execution, take(&mut progress), tasks)?;
+            if suspends && names.is_empty() && execution.tasks_to_enqueue().next().is_none() {
+                self.inline.host.write_with_suspension(request);
+                return Ok(());
+            }
+            self.advance(request).await?;
             if !names.is_empty() {
                 self.report_refusals(&names, &mut seen).await?;
             }
@@ -528,16 +540,16 @@ impl Attempt<'_> {
         self.advance(AdvanceRequest { replace, ..request }).await
     }
 
-    async fn write_progress(
+    fn progress_request(
         &self,
         execution: &mut Execution,
         mut progress: Progress,
         tasks: Vec<NewTask>,
-    ) -> Result<(), Abort> {
+    ) -> Result<AdvanceRequest, Stop> {
         execution.journal.record_timeout(self.ctx.policy().timeout, &mut progress);
         let request = self.request(&mut execution.journal, &Entry::Progress(progress))?;
         let closes_after = execution.is_closed().then_some(execution.journal.signal_count);
-        self.advance(AdvanceRequest { tasks, closes_after, milestone: execution.milestone.take(), ..request }).await
+        Ok(AdvanceRequest { tasks, closes_after, milestone: execution.milestone.take(), ..request })
     }
 
     /// Returns the request that only adds an entry.
