@@ -62,6 +62,9 @@ pub(crate) fn scenario_with_inline_steps(seed: u64) -> Scenario {
             generator.add_inline_steps(commands);
         }
     }
+    if seed % 4 == 1 {
+        scenario.changes.push(QueueInlineStepsIn(generator.pick(&[V1, V2])));
+    }
     scenario
 }
 

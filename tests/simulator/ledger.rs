@@ -90,8 +90,10 @@ pub(crate) struct CallEntry {
 #[derive(Debug)]
 pub(crate) struct InlineStep {
     pub(crate) workflow: TaskId,
-    /// When its function was called.
+    /// When its function was called inline.
     pub(crate) runs: Vec<Tick>,
+    /// How often it has run as a task, in a version without the option. Such a task has no label.
+    pub(crate) queued_runs: usize,
     /// The runs whose results a later step has depended on.
     pub(crate) used_runs: BTreeSet<Tick>,
 }
@@ -364,7 +366,7 @@ impl Ledger {
     pub(crate) fn progress(&self) -> usize {
         let ends = self.tasks.values().flat_map(TaskEntry::ends).count();
         let runs = self.calls.values().filter(|call| !call.function.is_workflow()).map(|call| call.runs.len());
-        let inline_runs = self.inline_steps.values().map(|step| step.runs.len());
+        let inline_runs = self.inline_steps.values().map(|step| step.runs.len() + step.queued_runs);
         self.tasks.len() + self.reached.len() + ends + runs.chain(inline_runs).sum::<usize>()
     }
 }

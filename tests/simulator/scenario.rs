@@ -137,6 +137,8 @@ parts! {
         AddArgument(FunctionId),
         RenameFailureHandlers,
         DoubleTimers,
+        /// The function of the inline steps lacks that option in this version.
+        QueueInlineStepsIn(Version),
     }
 
     /// A call of a function.
@@ -611,7 +613,7 @@ impl Scenario {
                 let mut calls = self.functions.iter().flat_map(Function::commands).flat_map(Command::calls);
                 !is_ordered && !calls.any(|call| call.0 == *id && call.leaves_limits_of(options))
             }
-            Change::RenameFailureHandlers | Change::DoubleTimers => true,
+            Change::RenameFailureHandlers | Change::DoubleTimers | Change::QueueInlineStepsIn(_) => true,
         };
         let mut commands = self.functions.iter().flat_map(Function::commands);
         let is_unsafe = |command: &Command| match command {

@@ -59,7 +59,9 @@ impl<'a> Fleet<'a> {
 
         let (stop, exit) = (CancellationToken::new(), CancellationToken::new());
         let witnessed = Witnessed::default();
-        let mut app = self.run.app(version, exit.clone(), witnessed.clone());
+        let slots =
+            settings.iter().rev().find_map(|one| if let Setting::Slots(slots) = one { Some(*slots) } else { None });
+        let mut app = self.run.app(version, exit.clone(), witnessed.clone(), slots.unwrap_or(usize::from(u16::MAX)));
         if !settings.contains(&Setting::NoRelay) {
             app.outbox(self.database.clone());
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use dtq::prelude::*;
 use dtq::types::{ErrorKind, Metadata};
 use dtq::{AttemptOutcome, HistoryEvent, HistoryEventKind, HistoryEventState, Next, Task};
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::inline::inline_step;
@@ -34,6 +35,8 @@ pub(super) struct Process {
     /// Cancelling it crashes the process.
     pub(super) exit: CancellationToken,
     pub(super) witnessed: Witnessed,
+    /// Each inline step takes a permit while it runs.
+    pub(super) free_slots: Arc<Semaphore>,
 }
 
 /// Every call has the arguments of this task, under the definition of another one.
@@ -241,6 +244,10 @@ impl Process {
     /// The middleware of each worker. It records which task belongs to which call, and how attempts end.
     pub(super) async fn observe(self, ctx: Context, next: Next) -> AttemptOutcome {
         if ctx.task() == inline_step::DEF.name {
+            let slot = self.free_slots.try_acquire();
+            if slot.is_err() {
+                self.run.ledger().report(Promise::LimitsHold, format!("{} runs without a slot", ctx.task_id()));
+            }
             return drop_if_asked(next.run().await);
         }
         let id = ctx.task_id();

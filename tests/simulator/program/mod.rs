@@ -18,6 +18,7 @@ use dtq::types::limits::{DeclaredQueueLimits, GroupLimits, Rate};
 use dtq::types::schedule::{MissedRunPolicy, OverlapPolicy};
 use dtq::types::{Backoff, OnDeadLetter, TaskId, UniqueMode};
 use dtq::{App, Task, TaskDef};
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use calls::{Input, Prepared, identify};
@@ -131,9 +132,19 @@ impl Run {
     }
 
     /// Returns the application of a worker. A task that crashes the worker cancels `exit`.
-    pub(crate) fn app(self: &Arc<Self>, version: Version, exit: CancellationToken, witnessed: Witnessed) -> App {
+    pub(crate) fn app(
+        self: &Arc<Self>,
+        version: Version,
+        exit: CancellationToken,
+        witnessed: Witnessed,
+        slots: usize,
+    ) -> App {
         let mut app = App::new();
-        app.only_registered().register::<inline::inline_step>();
+        if self.scenario.changes.contains(&Change::QueueInlineStepsIn(version)) {
+            app.only_registered().register::<inline::formerly_inline>();
+        } else {
+            app.only_registered().register::<inline::inline_step>();
+        }
         let program = self.program(version);
         for Definition { function, def, has_added_argument } in &program.tasks {
             match (&function.kind, version) {
@@ -148,7 +159,13 @@ impl Run {
         for def in program.failure_handlers {
             app.register_as::<functions::on_failure>(def);
         }
-        let process = functions::Process { run: self.clone(), version, exit, witnessed };
+        let process = functions::Process {
+            run: self.clone(),
+            version,
+            exit,
+            witnessed,
+            free_slots: Arc::new(Semaphore::new(slots)),
+        };
         app.state(process.clone()).middleware(move |ctx, next| process.clone().observe(ctx, next));
         app
     }
@@ -193,7 +210,7 @@ impl Program {
     /// Returns true if its workers can run a task with this stored name.
     pub(crate) fn knows(&self, name: &str) -> bool {
         let mut defs = self.tasks.iter().map(|task| task.def).chain(self.failure_handlers);
-        defs.any(|def| def.name == name || def.aliases.contains(&name))
+        name == inline::inline_step::DEF.name || defs.any(|def| def.name == name || def.aliases.contains(&name))
     }
 }
 

@@ -12,7 +12,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
 use super::functions::{ON_PURPOSE, asynchronous};
-use super::inline::{DEPENDS_ON, inline_step, parse_result};
+use super::inline::{DEPENDS_ON, formerly_inline, inline_step, parse_result};
 use super::{Definition, Input, Prepared, Run, names};
 use crate::ledger::{Label, Origin, Role, StepResult, TRY};
 use crate::promises::Promise;
@@ -343,13 +343,19 @@ impl Interpreter<'_> {
         let flow = self.flow;
         let labels = Vec::from_iter((0..count).map(|part| format!("{}#{part}", self.label(path))));
         let earlier = self.state.lock().unwrap().latest_inline_result.clone();
-        let results = if let [label] = &labels[..] {
-            let call = inline_step::enqueue(flow.id().clone(), label.clone(), behaviour).meta(DEPENDS_ON, earlier);
-            vec![on_line!(line, flow.run(call), flow.run(call), flow.run(call)).await]
-        } else {
-            let arguments = labels.iter().map(|label| (flow.id().clone(), label.clone(), behaviour));
-            flow.run_many(inline_step::enqueue_many(arguments).meta(DEPENDS_ON, earlier)).await
-        };
+        macro_rules! run {
+            ($task:ident) => {
+                if let [label] = &labels[..] {
+                    let call = $task::enqueue(flow.id().clone(), label.clone(), behaviour).meta(DEPENDS_ON, earlier);
+                    vec![on_line!(line, flow.run(call), flow.run(call), flow.run(call)).await]
+                } else {
+                    let arguments = labels.iter().map(|label| (flow.id().clone(), label.clone(), behaviour));
+                    flow.run_many($task::enqueue_many(arguments).meta(DEPENDS_ON, earlier)).await
+                }
+            };
+        }
+        let is_queued = self.run.scenario.changes.contains(&Change::QueueInlineStepsIn(self.version));
+        let results = if is_queued { run!(formerly_inline) } else { run!(inline_step) };
         for (label, result) in labels.iter().zip(results) {
             let result = result.map_err(|_| Failed)?;
             if parse_result(&result).is_none_or(|(performer, _)| performer != label) {
