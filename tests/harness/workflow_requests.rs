@@ -1,7 +1,7 @@
 //! Requests with which tests act as the worker of a workflow.
 
-use dtq::store::{AdvanceRequest, HistoryCursor};
-use dtq::types::{Lease, NewTask};
+use dtq_core::store::{AdvanceRequest, HistoryCursor};
+use dtq_core::types::{Lease, NewTask};
 use serde_json::value::RawValue;
 
 /// Returns JSON text as a raw value.

@@ -7,6 +7,7 @@ mod everyday;
 mod fleet;
 mod groups;
 mod idle;
+mod inline_steps;
 mod latency;
 mod load;
 mod memory;
@@ -78,6 +79,8 @@ pub(crate) enum Phase {
     Workflows,
     /// The cost of a step in a chain of 10,000, compared with chains of 200; with one worker and with four
     LongWorkflows,
+    /// Inline steps: a chain of 5,000, an agent with 200 turns, and 10,000 workflows that wake at once
+    InlineSteps,
     /// The memory of a worker process that has started and suspended workflows; try `--tasks 100000`
     WaitingWorkflows,
     /// The memory of a task, and of a worker with ten thousand tasks
@@ -127,6 +130,7 @@ pub(crate) async fn run(phase: Phase, args: &Args) -> anyhow::Result<Vec<Line>> 
         Phase::Groups => groups::run(args, &setting).await,
         Phase::Workflows => workflows::run(args, &setting).await,
         Phase::LongWorkflows => workflows::long(args).await,
+        Phase::InlineSteps => inline_steps::run(args).await,
         Phase::WaitingWorkflows => workflows::waiting(args, &setting).await,
         Phase::Memory => memory::run(args, &setting).await,
         Phase::Outbox => outbox::run(args, &setting).await,
