@@ -165,7 +165,8 @@ async fn a_backoff_delays_neither_a_timer_nor_a_signal_nor_a_cancellation(w: &Wo
     }
     // A signal that the workflow does not await must not end the backoff.
     signalled.signal(Signal::<()>::new("other"), ()).await.unwrap();
-    eventually("it backs off again", async || (w.record(signalled.id()).await.attempts.len() == 2).then_some(())).await;
+    let record = fixture.reaches(&signalled, Status::Retrying).await;
+    assert_eq!((record.attempt, record.attempts.len()), (1, 1));
     signalled.signal(GO, ()).await.unwrap();
     assert_eq!(signalled.result(TIMEOUT).await.unwrap(), "signal");
     cancelled.cancel("").await.unwrap();
@@ -334,6 +335,8 @@ async fn a_workflow_that_waits_for_a_slot_keeps_its_timers_signals_timeout_and_t
         have_yielded.then_some(())
     })
     .await;
+    let step = steps(&fixture, ticking.id()).await.remove(0);
+    assert_eq!((step.is_inline, step.waits_for.as_deref()), (true, Some("a slot")));
     let later = step_note::enqueue("later".into()).on(&fixture.client).await.unwrap();
 
     signalled.signal(GO, ()).await.unwrap();
@@ -473,6 +476,33 @@ async fn the_deadline_stops_a_step(w: &World) {
     let record = fixture.reaches(&handle, Status::Cancelled).await;
     assert_eq!(record.last_failure().unwrap().message, "its timeout of 2s has passed");
     assert_eq!(fixture.probe.notes(), ["before", "waits", "cancelled"]);
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn flow_clock(flow: &Flow) -> i64 {
+    flow.now().as_millis()
+}
+
+async fn a_workflow_knows_the_time_although_middleware_has_delayed_it(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let (mut app, probe) = (fixture.app(), fixture.probe.clone());
+    app.middleware(move |_, next: dtq::Next| {
+        let probe = probe.clone();
+        async move {
+            probe.note("delayed");
+            probe.gate().await;
+            next.run().await
+        }
+    });
+    let worker = Worker::new(fixture.client.clone(), app, WorkerFixture::config()).unwrap().start().await.unwrap();
+    let handle = flow_clock::enqueue().on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("delayed", 1).await;
+    dtq_tests::lasting(Duration::from_millis(50)).await;
+    w.advance(Duration::from_secs(1));
+    let released_at = w.now().as_millis();
+    fixture.probe.open(1);
+    assert!(handle.result(TIMEOUT).await.unwrap() >= released_at);
     worker.stop().await;
 }
 
@@ -729,6 +759,7 @@ on_all_stores! {
     a_signal_during_a_step_is_seen_after_it_and_repeats_nothing,
     a_cancellation_reaches_a_step_and_keeps_a_late_result,
     the_deadline_stops_a_step,
+    a_workflow_knows_the_time_although_middleware_has_delayed_it,
     a_shutdown_drains_a_step_and_starts_no_further_one,
     a_step_that_a_shutdown_cuts_off_keeps_its_attempt,
     a_lost_lease_uses_an_attempt_of_the_running_step,

@@ -248,7 +248,7 @@ impl Saga<'_> {
             let may_have_dependants =
                 self.members.iter().any(|other| other.task.position.is_none() || other.follows(step))
                     || self.calls().any(|(_, call)| may_share(self.ledger, call) || self.may_be_unseen(call))
-                    || self.ledger.inline_steps.values().any(|step| step.queued_runs > 0);
+                    || self.ledger.inline_steps.values().any(|step| step.queued_runs > 0 && step.workflow == *self.id);
             let has_waited = self.workflow.events.windows(2).any(|attempt| {
                 let [start, stop] = attempt else { return false };
                 let knows_of_undoing =

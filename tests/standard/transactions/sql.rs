@@ -198,6 +198,14 @@ async fn the_view_redacts_secrets_and_survives_any_payload() -> anyhow::Result<(
 }
 
 #[tokio::test]
+async fn a_test_app_reports_the_attempt_of_a_workflow_that_waits() {
+    let schema = dtq_tests::PostgresSchema::create();
+    let t = TestApp::postgres(&schema.url()).await;
+    order::enqueue(1).await.unwrap();
+    t.drain().await.assert_ran::<order>(1);
+}
+
+#[tokio::test]
 async fn each_part_has_its_own_grant_and_outlasts_an_upgrade() {
     let server = PostgresServer::start().unwrap();
     let t = TestApp::postgres(&format!("{}?response_timeout=60s", server.url())).await;

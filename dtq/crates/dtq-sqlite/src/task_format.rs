@@ -708,7 +708,6 @@ pub(crate) fn delivery(id: TaskId, head: &Head, body: Body, payload: Bytes, gran
         resumes: head.flags.has_checkpoint(),
         protects_steps: head.flags.intersects(TaskFlags::CLEANUP | TaskFlags::PIVOT | TaskFlags::INHERITS_PROTECTION),
         step_deadline: body.deadline,
-        history: None,
         metadata: body.metadata,
     }
 }

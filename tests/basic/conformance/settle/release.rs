@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use dtq::store::{
-    AdvanceRequest, Claim, ClaimKind, HistoryCursor, HistoryEntry, RenewOutcome, SettleOutcome, Settlement,
-    SignalOutcome, SignalRequest, Suspension, SuspensionKind, TaskAction, Transition,
+    ActionRequest, AdvanceRequest, Claim, ClaimKind, HistoryCursor, HistoryEntry, RenewOutcome, SettleOutcome,
+    Settlement, SignalOutcome, SignalRequest, Suspension, SuspensionKind, TaskAction, Transition,
 };
 use dtq::types::event::EventKind;
 use dtq::types::{Delivery, ErrorKind, Failure, Status, Timestamp};
@@ -131,7 +131,7 @@ async fn a_workflow_that_yields_again_goes_to_the_front(w: &World) {
         let in_group = |task: TaskBuilder| if let Some(group) = group { task.group(group) } else { task };
         let workflow = w.running(in_group(task("flow").workflow())).await;
         assert!(w.store().advance(first_advance(&workflow.lease, Vec::new())).await.unwrap());
-        w.enqueue(in_group(task("flow"))).await;
+        w.enqueue(if group.is_some() { in_group(task("flow")) } else { task("urgent").priority(9) }).await;
         w.settle_to(&workflow, suspension(SuspensionKind::Yield { to_front: true }, None), Status::Queued).await;
         assert!(resumptions(w).await.is_empty());
         assert_eq!(w.claim_one().await.lease.task_id, workflow.lease.task_id);
@@ -140,7 +140,7 @@ async fn a_workflow_that_yields_again_goes_to_the_front(w: &World) {
 }
 
 async fn a_timer_resumes_a_workflow_that_has_yielded_or_backs_off(w: &World) {
-    let backoff = SuspensionKind::Backoff(Failure::new(ErrorKind::Error, "not yet"));
+    let backoff = SuspensionKind::Backoff(Some(Failure::new(ErrorKind::Error, "not yet")));
     for (kind, status) in [(YIELD, Status::Queued), (backoff, Status::Retrying)] {
         let workflow = started_workflow(w).await;
         w.settle_to(&workflow, suspension(kind, Some(w.now().plus(MINUTE))), status).await;
@@ -155,7 +155,7 @@ async fn a_timer_resumes_a_workflow_that_has_yielded_or_backs_off(w: &World) {
 }
 
 async fn a_signal_or_a_cancellation_resumes_a_workflow_before_or_after_any_suspension(w: &World) {
-    let backoff = SuspensionKind::Backoff(Failure::new(ErrorKind::Error, "not yet"));
+    let backoff = SuspensionKind::Backoff(Some(Failure::new(ErrorKind::Error, "not yet")));
     for (kind, status) in [(YIELD, Status::Queued), (backoff, Status::Retrying)] {
         for (is_signal, comes_first) in [(true, true), (true, false), (false, true), (false, false)] {
             let workflow = started_workflow(w).await;
@@ -171,20 +171,35 @@ async fn a_signal_or_a_cancellation_resumes_a_workflow_before_or_after_any_suspe
                 wake().await;
             }
             assert_eq!(resumptions(w).await[0].lease.task_id, workflow.lease.task_id);
+            assert!(resumptions(w).await.is_empty());
         }
     }
+    assert!(
+        w.events(&[dtq_tests::queue(dtq_tests::DEFAULT)])
+            .await
+            .iter()
+            .all(|event| event.kind != EventKind::DuplicateAbsorbed)
+    );
 }
 
 async fn a_backoff_is_a_failure_that_an_operator_can_end(w: &World) {
     let workflow = started_workflow(w).await;
     let (id, failure) = (&workflow.lease.task_id, Failure::new(ErrorKind::Error, "\"not\"\nyet"));
-    let backoff = suspension(SuspensionKind::Backoff(failure.clone()), Some(w.now().plus(MINUTE)));
+    let backoff = suspension(SuspensionKind::Backoff(Some(failure.clone())), Some(w.now().plus(MINUTE)));
     for _repeated in 0..2 {
         w.settle_to(&workflow, backoff.clone(), Status::Retrying).await;
     }
     let record = w.record(id).await;
     assert_eq!((&record.waits_for, record.due_at.is_some()), (&None, true));
     assert_eq!(Vec::from_iter(record.attempts.into_iter().map(|attempt| attempt.failure)), [failure]);
+    assert!(w.store().queue_status(id.queue()).await.unwrap().failing_since.is_some());
+
+    // A worker that starts resumes some workflows, which is neither a failure nor the end of the backoff.
+    w.store().act(ActionRequest::run_now(id.queue().clone(), vec![id.clone()])).await.unwrap();
+    let resumed = resumptions(w).await.remove(0);
+    w.settle_to(&resumed, suspension(SuspensionKind::Backoff(None), Some(w.now().plus(MINUTE))), Status::Retrying)
+        .await;
+    assert_eq!(w.record(id).await.attempts.len(), 1);
     assert!(w.store().queue_status(id.queue()).await.unwrap().failing_since.is_some());
 
     w.act_on(id, TaskAction::RunNow).await;
@@ -223,12 +238,15 @@ async fn a_delivered_history_equals_the_stored_one(w: &World) {
         w.settle_to(&workflow, suspension(SuspensionKind::Idle, None), Status::Waiting).await;
         let value = serde_json::value::to_raw_value(&text).unwrap();
         w.store()
-            .signal(SignalRequest { id: "1".into(), workflow: id.clone(), name: "go".into(), value })
+            .signal(SignalRequest { id: id.to_string(), workflow: id.clone(), name: "go".into(), value })
             .await
             .unwrap();
         assert_eq!(w.status(id).await, Status::Queued);
 
-        let Some(delivered) = resumptions(w).await.remove(0).history else { continue };
+        let delivered =
+            w.claim_with(Claim { kind: ClaimKind::Resumptions, ..claim_request(1) }).await.histories.remove(id);
+        assert_eq!(delivered.is_some(), w.schema().is_some() && text.len() < 100);
+        let Some(delivered) = delivered else { continue };
         let outdated = HistoryCursor { fingerprint: "1".into(), ..cursor.clone() };
         for cursor in [HistoryCursor::default(), cursor, outdated] {
             let stored = w.store().history(id, &cursor).await.unwrap();

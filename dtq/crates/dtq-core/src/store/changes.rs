@@ -106,7 +106,7 @@ impl fmt::Display for ChangeRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::StartedWorkflow => {
-                "it is a workflow that has started; change the priority, due time or attempts of its steps instead"
+                "it is a workflow that has started; only the tasks of its queued steps can be changed"
             }
             Self::Reclaimed => "it has lost its worker, and runs again before other tasks; to stop it, cancel it",
             Self::WorkflowAttempts => "a workflow has no limit on attempts or crashes; set one on its steps instead",

@@ -1,5 +1,6 @@
 //! The life of a task: enqueue, claim, renew, settle.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use serde::Deserialize;
 
 use super::errors::Result;
 use super::schedules::DueSchedule;
-use super::workflows::{Suspension, SuspensionKind};
+use super::workflows::{ShortHistory, Suspension, SuspensionKind};
 #[cfg(doc)]
 use super::{BATCH, DECLARATION_TTL, SCHEDULE_VISIBILITY_TIMEOUT, ScheduleStore, StoreError, UNDECLARED_RETENTION};
 #[cfg(doc)]
@@ -317,6 +318,8 @@ pub struct Quota {
 pub struct ClaimReply {
     /// Attempts to run now.
     pub deliveries: Vec<Delivery>,
+    /// The histories of workflows among them. A store may include short ones, which saves a call for each.
+    pub histories: HashMap<TaskId, ShortHistory>,
     /// True if the worker should claim again without waiting, usually because more tasks could start than were
     /// delivered. Suspects do not count.
     pub more: bool,
@@ -418,8 +421,8 @@ pub enum Transition {
         /// Why the attempt failed.
         failure: Failure,
     },
-    /// A workflow waits until the given time, or until an entry of its history makes it `queued`. Its status meanwhile depends
-    /// on the [`SuspensionKind`].
+    /// A workflow waits until the given time, or until an entry of its history makes it ready. Its status meanwhile
+    /// depends on the [`SuspensionKind`].
     Suspend(Suspension),
     /// `running` to `dead_lettered`, or to `failed` if the policy disables dead letters. The same transition enqueues
     /// the [`NewTask::on_failure`] task, even in a full queue.
@@ -456,7 +459,7 @@ impl Transition {
             Self::Retry { failure, .. }
             | Self::Postpone { failure, .. }
             | Self::RateLimited { failure, .. }
-            | Self::Suspend(Suspension { kind: SuspensionKind::Backoff(failure), .. })
+            | Self::Suspend(Suspension { kind: SuspensionKind::Backoff(Some(failure)), .. })
             | Self::Failed { failure } => Some(failure),
             Self::Succeeded { .. }
             | Self::Snooze { .. }

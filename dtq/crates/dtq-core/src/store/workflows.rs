@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use tokio::time::Instant;
 
 use super::errors::Result;
 use super::tasks::Settlement;
@@ -64,8 +65,8 @@ pub trait StepStore: Send + Sync {
     /// Like [`advance`](Self::advance), for the write that a suspension follows. A store may apply that settlement in
     /// the same transition, which saves a call.
     ///
-    /// Returns false if the caller must still send the settlement. That is right even if the write was refused, because
-    /// of [`Suspension::writes`].
+    /// Returns true if it has. Otherwise the caller sends the settlement. If the write was refused, the workflow is
+    /// then due at once, because [`Suspension::writes`] does not match.
     async fn advance_and_settle(&self, advance: AdvanceRequest, _settlement: &Settlement) -> Result<bool> {
         self.advance(advance).await.map(|_| false)
     }
@@ -155,6 +156,8 @@ pub struct ShortHistory {
     pub whole: History,
     /// The cursor after each entry.
     pub cursors: Vec<HistoryCursor>,
+    /// When the reply has arrived.
+    pub received_at: Instant,
 }
 
 impl ShortHistory {
@@ -205,7 +208,8 @@ pub enum HistoryEntry {
     },
     /// An operator wants the unreadable signals to be dropped.
     DropSignals,
-    /// An operator has ended the backoff of the workflow, and so those of its inline steps.
+    /// An operator has ended the backoff of the workflow, and so those of its inline steps. An action without an actor
+    /// leaves no such entry.
     RunNow,
 }
 
@@ -329,12 +333,14 @@ pub struct Suspension {
 /// What the inline steps of a suspended workflow wait for.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum SuspensionKind {
-    /// None needs attention. The workflow is `waiting`, and its attempts count from 1 again. Event: `Suspended`.
+    /// No step has failed or is due. The workflow is `waiting`, and its attempts count from 1 again. Event:
+    /// `Suspended`.
     #[default]
     Idle,
-    /// One has failed, and waits for its retry. The workflow is `retrying`, and its record keeps the failure. Event:
+    /// One has failed, and waits for its retry. The workflow is `retrying`, and its record keeps the failure. If it was
+    /// only resumed during the backoff, there is no new failure, and this attempt does not count. Event:
     /// `RetryScheduled`.
-    Backoff(Failure),
+    Backoff(Option<Failure>),
     /// One is due, and needs a slot. The workflow is `queued` at the end of its priority, where ordinary claims find
     /// it. If its time comes or an entry resumes it first, it becomes a resumption. Event: `Released`.
     Yield {

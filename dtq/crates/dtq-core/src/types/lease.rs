@@ -1,7 +1,6 @@
 //! Leases and deliveries.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -10,7 +9,6 @@ use super::metadata::Metadata;
 use super::name::Priority;
 use super::policy::Policy;
 use super::timestamp::Timestamp;
-use crate::store::ShortHistory;
 
 /// The right to settle one attempt. The store rejects the lease once the attempt was reclaimed, settled or released.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -79,8 +77,6 @@ pub struct Delivery {
     pub protects_steps: bool,
     /// The [deadline](super::WorkflowStep::deadline) of the step that created the task.
     pub step_deadline: Option<Timestamp>,
-    /// The whole history of a workflow at `claimed_at`. A store may include a short one, which saves a call.
-    pub history: Option<Arc<ShortHistory>>,
     /// The metadata.
     pub metadata: Metadata,
 }

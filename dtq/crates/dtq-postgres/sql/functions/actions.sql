@@ -8,7 +8,7 @@
 CREATE TYPE action AS (
     name text, statuses status[], includes_discarded boolean, mode text, reason text,
     payload_hash bigint, has_secrets boolean,
-    force boolean, dry_run boolean, priority int, delay_ms bigint, due_at_ms bigint, max_attempts bigint,
+    audit jsonb, force boolean, dry_run boolean, priority int, delay_ms bigint, due_at_ms bigint, max_attempts bigint,
     max_crashes bigint, ttl_ms bigint, retention_ms bigint, dead_letter boolean
 );
 
@@ -209,11 +209,14 @@ BEGIN
             IF _task.status = 'waiting' THEN
                 PERFORM wake(_task.id);
             ELSE
-                PERFORM append_entries(_task.id, ARRAY['"run_now"']) WHERE _task.workflow_started;
+                PERFORM append_entries(_task.id, ARRAY['"run_now"'])
+                WHERE _task.workflow_started AND _action.audit IS NOT NULL;
                 PERFORM promote(_task);
             END IF;
         WHEN 'change' THEN PERFORM change_task(_task, _action);
-        WHEN 'drop_signals' THEN PERFORM wake(_task.id), append_entries(_task.id, ARRAY['"drop_signals"']);
+        WHEN 'drop_signals' THEN
+            -- `wake` takes the lock that an append needs.
+            PERFORM wake(_task.id), append_entries(_task.id, ARRAY['"drop_signals"']);
         WHEN 'requeue' THEN PERFORM requeue(_task, _action, _payload);
         WHEN 'discard' THEN PERFORM discard_dead_letter(_task);
         WHEN 'purge' THEN PERFORM delete_records(_task.queue, ARRAY[_task.id]);

@@ -100,6 +100,8 @@ BEGIN
         CONTINUE WHEN NOT try_lock_lease(_task.id) OR finish_if_completed(lock_task(_task.id));
         _more := _claim.slots = 0;
         EXIT WHEN _more;
+        -- An `advance` under the old lease may still be committing.
+        PERFORM FROM workflows WHERE task = _task.id FOR NO KEY UPDATE;
         UPDATE tasks
         SET lease = _claim.lease, lease_ms = _claim.lease_ms,
             lease_until = _now + millis(_claim.lease_ms), started_at = _now

@@ -1,5 +1,5 @@
 -- The history of a workflow, its signals, and how it is suspended and woken. The caller holds the lock of its queue.
--- Before it appends to the history, it also locks or updates the row in `workflows`, because of `advance`.
+-- If the workflow may be running, it also locks the row in `workflows` before it appends, because of `advance`.
 
 -- All fields are NULL for a task without a history.
 CREATE FUNCTION workflow_of(_task bigint, OUT _workflow workflows) LANGUAGE plpgsql STABLE AS $$
@@ -95,7 +95,7 @@ BEGIN
 END $$;
 
 -- Suspends a workflow. If a result or a signal has arrived since its worker read the history, it is due at once
--- instead. Only a backoff has a `_failure`.
+-- instead. `_failure` is NULL unless a backoff begins.
 CREATE FUNCTION suspend(_task tasks, _suspension jsonb, _failure jsonb) RETURNS status LANGUAGE plpgsql AS $$
 DECLARE
     _own workflows := workflow_of(_task.id);
@@ -114,8 +114,13 @@ BEGIN
         _task.failing_since := NULL;
         _status := delay(_task, 'waiting', _due_at, 'suspended');
     ELSIF _kind = 'backoff' THEN
+        IF _failure IS NULL THEN
+            _task.attempt := greatest(_task.attempt - 1, 1);
+        ELSE
+            _task := add_failure(_task, _failure);
+        END IF;
         _task.failing_since := least(_task.failing_since, clock());
-        _status := delay(add_failure(_task, _failure), 'retrying', _due_at, 'retry_scheduled');
+        _status := delay(_task, 'retrying', _due_at, 'retry_scheduled');
     ELSIF NOT _is_up_to_date THEN
         _status := set_status(_task, 'queued', 'released');
     ELSIF _kind = 'yield' THEN

@@ -6,7 +6,7 @@
 --   - a claim while no queued task has a group or a limit, and nothing is due
 --   - a success without a key, an order or a step
 --   - a renewal
---   - a write of a workflow that enqueues nothing; see `advance`
+--   - a write of a workflow that only appends to its history; see `advance`
 --
 -- There is no deadlock, because a transaction waits for locks only in this order:
 --   1. rows of `locks`, beginning with the one named 'numbers'
@@ -27,8 +27,8 @@ BEGIN
     _queue := drop_future_bounds(_queue);
 END $$;
 
--- Call this before writing without the lock of the queue. The lock on the table only makes the call visible to
--- `running_calls`.
+-- Call this before writing a time or a position without the lock of the queue. The lock on the table only makes the
+-- call visible to `running_calls`.
 CREATE FUNCTION begin_without_lock(_queue queues) RETURNS queues LANGUAGE plpgsql AS $$
 BEGIN
     LOCK cleanups IN ROW SHARE MODE;

@@ -132,7 +132,9 @@ BEGIN
         -- Another attempt would ignore the request. A workflow reads it, and decides itself when it ends.
         RETURN finish_as_cancelled(_task, coalesce(_task.cancel_reason, _settlement.message));
     ELSIF _settlement.outcome = 'suspend' THEN
-        RETURN suspend(_task, _settlement.suspension, failure_of(_task, _settlement.kind, _settlement.message));
+        RETURN suspend(_task, _settlement.suspension,
+                       CASE WHEN _settlement.kind IS NOT NULL
+                            THEN failure_of(_task, _settlement.kind, _settlement.message) END);
     END IF;
     RETURN follow_up(_task, _settlement);
 END $$;

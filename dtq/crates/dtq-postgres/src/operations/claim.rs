@@ -1,6 +1,5 @@
 //! The client's side of claim.sql, and the renewal of leases.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -102,7 +101,7 @@ struct DeliveredHistory {
 }
 
 impl DeliveredHistory {
-    fn read_at(self, now: Timestamp) -> Arc<ShortHistory> {
+    fn read_at(self, now: Timestamp) -> ShortHistory {
         let mut cursors = Vec::new();
         let mut entries = Vec::new();
         for (at, nonce, entry) in self.entries.into_iter().flatten() {
@@ -111,7 +110,8 @@ impl DeliveredHistory {
         }
         let end = cursors.last().cloned().unwrap_or_default();
         let [writes, wakes, signals] = [self.writes, self.wakes, self.signals].map(Option::unwrap_or_default);
-        Arc::new(ShortHistory { whole: History { entries, end, now, writes, wakes, signals }, cursors })
+        let whole = History { entries, end, now, writes, wakes, signals };
+        ShortHistory { whole, cursors, received_at: Instant::now() }
     }
 }
 
@@ -136,12 +136,16 @@ impl PostgresStore {
         }
         let now = Timestamp::from(now);
         let report = report.unwrap_or_default();
+        let mut tasks = tasks.unwrap_or_default();
+        let history = |task: &mut StartedTask| Some((task.history.take()?, task.id.clone()));
+        let histories = tasks.iter_mut().filter_map(history).map(|(history, id)| (id, history.read_at(now))).collect();
         let deliver =
             |task: StartedTask| task.into_delivery(lease.unwrap_or_default(), payloads.take().unwrap_or_default(), now);
-        let deliveries = tasks.into_iter().flatten().map(deliver).collect();
+        let deliveries = tasks.into_iter().map(deliver).collect();
         let schedules = payloads.rest().into_iter().filter_map(|text| read_schedule(&claim.queue, &text));
         Ok(ClaimReply {
             deliveries,
+            histories,
             more: report.more,
             has_suspects: report.has_suspects,
             next_due: report.next_due_ms.map(Duration::from_millis),
@@ -220,7 +224,6 @@ impl StartedTask {
             resumes: self.has_checkpoint,
             protects_steps: step.protects_steps,
             step_deadline: step.deadline.map(Timestamp::from),
-            history: self.history.map(|history| history.read_at(now)),
             metadata: self.metadata.unwrap_or_default(),
         }
     }

@@ -88,8 +88,8 @@ function attempt.fail(q, task)
   return status
 end
 
--- Suspends a workflow until a time, and returns its status. The other arguments are the fields of a `Suspension`.
-local function suspend(q, task, time, kind, wakes, writes, waits_for)
+-- Suspends a workflow until a time, and returns its status. For the other arguments see `Suspension`.
+local function suspend(q, task, time, has_failed, kind, wakes, writes, waits_for)
   local counters = redis.call('HMGET', q.root .. 'flow:' .. task.id, 'wakes', 'writes')
   -- If the history has changed since the worker read it, the workflow is due at once. Otherwise it would miss its
   -- wake-up.
@@ -105,6 +105,7 @@ local function suspend(q, task, time, kind, wakes, writes, waits_for)
   local status, event = 'waiting', 'suspended'
   if kind == 'backoff' then
     status, event = 'retrying', 'retry_scheduled'
+    if not has_failed then task.attempt = math.max(task.attempt - 1, 1) end
     queue.count(q, 'retries', 1)
     failing.add(q, task)
   else
@@ -251,7 +252,7 @@ function attempt.close(q, task, outcome, delay, kind, text)
     tasks.add_failure(q, task, 'undecodable', task.defect)
     return attempt.fail(q, task)
   end
-  if suspension then return suspend(q, task, delay, unpack(suspension)) end
+  if suspension then return suspend(q, task, delay, kind ~= '', unpack(suspension)) end
   if outcome == 'rate_limited' then limits.start_cooldown(q, task, delay) end
 
   local successor = merging.successor(q, task)

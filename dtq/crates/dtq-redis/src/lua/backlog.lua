@@ -55,6 +55,7 @@ function backlog.make_ready(q, task, priority, time)
   local entry = backlog.add_entry(q, queue.integer(priority), task.name, task.payload, options, cjson.encode(options))
   tasks.write_ready(q, task, entry)
   if priority >= ready.RESUMED then
+    redis.call('ZREM', q.root .. 'timers', task.id)
     queue.notify_resumptions(q)
   else
     queue.notify(q)
@@ -101,9 +102,7 @@ end
 function backlog.promote(q, task)
   local is_retry = task.status == 'retrying'
   if is_retry then task.attempt = task.attempt + 1 end
-  local is_workflow = tasks.is_started_workflow(task)
-  if is_workflow then redis.call('ZREM', q.root .. 'timers', task.id) end
-  if is_retry or is_workflow then task.from = task.record.from end
+  if is_retry or tasks.is_started_workflow(task) then task.from = task.record.from end
   backlog.make_ready(q, task, tasks.ready_stream(task))
   queue.event(q, is_retry and 'retried' or 'queued', task.id, task.attempt)
 end

@@ -1,5 +1,5 @@
 -- workflows.lua: workflows. A workflow is a task that calls other tasks, its steps, and waits for them. While it waits,
--- it is *suspended*: a `waiting` task that a new entry of its history resumes, or its due time if there is one.
+-- it is *suspended*: a task in the backlog that a new entry of its history resumes, or its due time if there is one.
 --
 --   history:<id>    list: the entries of `HistoryEntry` in workflows.rs, each after its time in ms
 --   flow:<id>       hash:

@@ -1,5 +1,6 @@
 //! Claims tasks for a worker.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use dtq_core::store::remote::{Request, read_schedule};
@@ -123,6 +124,7 @@ fn read(claim: &Claim, answer: Value) -> Option<(ClaimReply, bool)> {
     }
 
     let claimed = ClaimReply {
+        histories: HashMap::new(),
         deliveries,
         more: state == "more" || state == "undeclared",
         needs_manifest: state == "undeclared",
@@ -184,7 +186,6 @@ fn delivery(claim: &Claim, now: Timestamp, entry: &str, head: Value, payload: Va
         resumes: options.checkpoint,
         protects_steps: options.protects_steps(),
         step_deadline: options.step_deadline(),
-        history: None,
         metadata: options.meta,
         lease: Lease::new(id, attempt, token, entry),
     })

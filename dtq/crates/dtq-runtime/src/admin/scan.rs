@@ -250,7 +250,7 @@ impl<'a> Scan<'a> {
         // A queued task may start after the running ones were read, so they are read again after the queued ones.
         let running = Vec::from_iter(self.remaining.iter().filter(|(status, _)| *status == Status::Running).cloned());
         if let Some(last) = self.remaining.iter().rposition(|(status, _)| *status == Status::Queued) {
-            running.into_iter().for_each(|again| self.remaining.insert(last + 1, again));
+            running.into_iter().rev().for_each(|again| self.remaining.insert(last + 1, again));
         }
         let (mut tasks, mut seen) = (Vec::new(), HashSet::new());
         while tasks.len() < limit

@@ -34,8 +34,8 @@ pub(crate) trait InlineHost: Send + Sync + Debug {
     /// Notes that the workflow ends without a queued step that would have to be cancelled.
     fn leave_no_steps(&self);
 
-    /// Returns the history that came with the delivery, but only once.
-    fn take_history(&self) -> Option<Arc<ShortHistory>>;
+    /// Returns the history that came with the delivery, but only once, and only while it is fresh.
+    fn take_history(&self) -> Option<Box<ShortHistory>>;
 
     /// Leaves a write to the worker, which sends it together with the suspension that follows.
     fn write_with_suspension(&self, write: AdvanceRequest);

@@ -282,7 +282,6 @@ mod tests {
             resumes: false,
             protects_steps: false,
             step_deadline: None,
-            history: None,
             metadata: Metadata::new(),
         };
         let mut call_log = CallLog::default();

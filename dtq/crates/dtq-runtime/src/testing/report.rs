@@ -63,7 +63,7 @@ impl AttemptReport {
                 failure = Some(Failure::new(ErrorKind::Cancelled, reason));
             }
             Transition::Suspend(Suspension { kind: SuspensionKind::Backoff(error), until, .. }) => {
-                failure = Some(error);
+                failure = error;
                 due_in = until.map(|until| until.since(delivery.claimed_at));
             }
             Transition::Release | Transition::Suspend(_) => {}

@@ -147,7 +147,7 @@ impl ManualWorker {
 
     /// Starts a claimed task.
     pub(crate) fn start(&self, delivery: Delivery, permits: Permits) {
-        self.executor.start(delivery, permits, None);
+        self.executor.start(delivery, None, permits, None);
     }
 
     /// Waits up to `longest` for a finished attempt, and settles all that have finished. The attempts of

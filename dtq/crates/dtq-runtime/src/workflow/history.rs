@@ -59,13 +59,14 @@ pub struct HistoryEvent {
     pub task: Option<TaskId>,
     /// All known tasks of a step: first the unsuccessful ones, then the unfinished ones, then the others.
     pub task_ids: Vec<TaskId>,
-    /// True for a step that has started [inline](crate::Flow#inline-steps). It has no task, and no stored arguments.
+    /// True for a step that runs [inline](crate::Flow#inline-steps). It has no task, and no stored arguments.
     pub is_inline: bool,
     /// The attempts of an inline step that did not succeed, at most the latest 20.
     pub attempts: Vec<Attempt>,
     /// The first 160 bytes of the arguments of a call with one task, as JSON without secrets.
     pub arguments: Option<String>,
-    /// What a pending compensation or final step waits for once it is due, such as `the step book_hotel`.
+    /// What a pending compensation or final step waits for once it is due, such as `the step book_hotel`. An inline
+    /// step can wait for `a slot`.
     pub waits_for: Option<String>,
     /// The number of tasks in a step: 1, or the number of calls passed to [`Flow::run_many`](crate::Flow::run_many).
     pub tasks: u32,
@@ -510,12 +511,16 @@ impl<'a> Events<'a> {
         let unfinished = self.unfinished.get(&tasks.store_number).into_iter().flatten();
         event.task_ids = ended(false).chain(unfinished).chain(ended(true)).cloned().collect();
         event.task = event.task_ids.first().cloned();
-        event.is_inline = !tasks.inline.is_empty();
+        let has_yielded = self.journal.yielded_for.is_some_and(|(number, _)| number == tasks.store_number);
+        event.is_inline = !tasks.inline.is_empty() || has_yielded && event.task.is_none();
         let mut attempts = Vec::from_iter(tasks.inline.values().flat_map(|attempts| &attempts.failures));
         attempts.sort_by_key(|attempt| attempt.ended_at);
         event.attempts = attempts.drain(attempts.len().saturating_sub(Attempt::MAX_KEPT)..).cloned().collect();
         event.due_at = tasks.inline.values().map(|attempts| attempts.due).filter(|due| *due > self.journal.now).min();
 
+        if has_yielded && event.task.is_none() && event.ended_at.is_none() {
+            event.waits_for = Some("a slot".to_owned());
+        }
         if tasks.is_complete() {
             let state = match event.error.as_ref().map(|error| error.status) {
                 None => HistoryEventState::Done,

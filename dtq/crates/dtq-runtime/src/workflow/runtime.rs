@@ -85,8 +85,8 @@ impl Runtime {
         Some(execution)
     }
 
-    /// Caches an execution whose progress is stored. An eviction has no effect on the workflow: its next attempt
-    /// replays it.
+    /// Caches the execution of a workflow that is being suspended. An eviction has no effect on the workflow: its next
+    /// attempt replays it.
     pub(super) fn put(&self, execution: Box<Execution>) {
         let id = execution.program().id.clone();
         let mut evicted = Vec::from_iter(self.take(&id));

@@ -1,5 +1,6 @@
 //! `claim`: promotes due tasks, reclaims lost ones, then claims ready tasks.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use dtq_core::store::{BATCH, Claim, ClaimKind, ClaimReply};
@@ -75,6 +76,7 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> JobResult<ClaimReply> {
     let has_delays_to_restart = queue_txn.queue.state.restart_after.is_some();
     let Deliveries { deliveries, more, over_quota, lost, .. } = claimed;
     Ok(ClaimReply {
+        histories: HashMap::new(),
         deliveries,
         more: more || has_delays_to_restart,
         has_suspects,
@@ -190,10 +192,6 @@ fn promote(txn: &mut QueueTxn<'_>) -> JobResult<()> {
 pub(super) fn promote_task(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<()> {
     if head.expired(txn.now) {
         return txn.finish(head, &TaskEnd::by_store(head, Status::Expired, None)).map(drop);
-    }
-    // The expiry of a step in the same batch may have made its workflow ready.
-    if head.flags.is_suspended() && txn.by_row(head.seq)?.is_none_or(|current| current.status != head.status) {
-        return Ok(());
     }
 
     let may_be_successor =

@@ -93,7 +93,7 @@ pub(super) fn apply(
     if let Some(failure) = transition.failure() {
         txn.add_attempt(head, failure)?;
         txn.mark_failing(head, head)?;
-    } else if transition.status(head.policy.dead_letter) != Status::Queued {
+    } else if matches!(transition.status(head.policy.dead_letter), Status::Delayed | Status::Waiting) {
         txn.unmark_failing(head)?;
     }
     return_to_backlog(txn, head, transition, ready_at)

@@ -271,7 +271,8 @@ impl QueueTxn<'_> {
         let (status, attempt, event) = match suspension.kind {
             // The workflow has made progress, so its attempts count from 1 again.
             SuspensionKind::Idle => (Status::Waiting, 1, EventKind::Suspended),
-            SuspensionKind::Backoff(_) => (Status::Retrying, head.attempt, EventKind::RetryScheduled),
+            SuspensionKind::Backoff(Some(_)) => (Status::Retrying, head.attempt, EventKind::RetryScheduled),
+            SuspensionKind::Backoff(None) => (Status::Retrying, head.attempt.max(2) - 1, EventKind::RetryScheduled),
             SuspensionKind::Yield { to_front } => {
                 let sequence = self.queue.next_sequence();
                 let key = if to_front { sequence } else { place(head.priority, sequence) };

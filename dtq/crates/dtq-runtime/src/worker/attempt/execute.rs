@@ -19,7 +19,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dtq_core::internal::simulation::in_process;
 use dtq_core::internal::{boxed, lock};
-use dtq_core::store::{AdvanceRequest, Settlement, StoreError, Transition};
+use dtq_core::store::{AdvanceRequest, Settlement, ShortHistory, StoreError, Transition};
 use dtq_core::types::{Backoff, Delivery, ErrorKind, Failure, Lease, Metadata, Record, Status, StepKind, TaskId};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -96,7 +96,13 @@ impl Executor {
     }
 
     /// Starts an attempt in a new tokio task. `permits` are the worker's capacity for this task.
-    pub(crate) fn start(&self, mut delivery: Delivery, permits: Permits, isolation: Option<IsolationGuard>) {
+    pub(crate) fn start(
+        &self,
+        mut delivery: Delivery,
+        history: Option<ShortHistory>,
+        permits: Permits,
+        isolation: Option<IsolationGuard>,
+    ) {
         let def = self.worker.registry.get(&delivery.task).map(|task| &task.def);
         if def.is_some_and(|def| def.workflow) {
             // A caller that lacks the workflow's definition stores the default policy of a task, under which a blocked
@@ -110,7 +116,7 @@ impl Executor {
             let check = self.clone().launch_if_exempt(delivery, token, permits);
             self.worker.tracker.spawn(in_process(boxed(check)));
         } else {
-            self.launch(def, delivery, token, permits);
+            self.launch(def, delivery, history.map(Box::new), token, permits);
         }
     }
 
@@ -139,7 +145,7 @@ impl Executor {
                 return self.finish(delivery, Transition::Snooze { delay: DEADLINE_CHECK_DELAY }, None);
             }
         }
-        self.launch(def, delivery, token, permits);
+        self.launch(def, delivery, None, token, permits);
     }
 
     /// Returns a claimed task to its queue instead of starting it.
@@ -149,7 +155,14 @@ impl Executor {
     }
 
     /// Spawns the attempt, or adds the task to its batch. `def` is `None` if this worker does not know the task.
-    fn launch(&self, def: Option<&TaskDef>, delivery: Delivery, token: CancellationToken, permits: Permits) {
+    fn launch(
+        &self,
+        def: Option<&TaskDef>,
+        delivery: Delivery,
+        history: Option<Box<ShortHistory>>,
+        token: CancellationToken,
+        permits: Permits,
+    ) {
         // An unknown task may be a workflow that another version has started. If it fails here, its steps must be
         // cancelled too.
         let may_be_workflow = def.is_none_or(|def| def.workflow);
@@ -168,7 +181,7 @@ impl Executor {
         // Boxed, because a spawned future is moved several times.
         self.worker.tracker.spawn(in_process(boxed(async move {
             let (role, host) = if is_workflow {
-                let host = Arc::new(WorkflowHost::new(this.clone(), delivery.clone(), running));
+                let host = Arc::new(WorkflowHost::new(this.clone(), delivery.clone(), history, running));
                 (Some(Role::Workflow(host.clone())), Some(host))
             } else {
                 (this.worker.slots.occupy(running, is_blocking, functions).map(Role::Task), None)

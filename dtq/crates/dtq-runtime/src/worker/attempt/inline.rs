@@ -27,11 +27,14 @@ const SLOT_PATIENCE: Duration = Duration::from_millis(50);
 /// The attempts of a test must not depend on the speed of its machine.
 const SLOT_PATIENCE_IN_TESTS: Duration = Duration::from_secs(10);
 
+/// A history also tells the time, so a delivered one is useless if middleware has delayed the attempt.
+const MAX_HISTORY_AGE: Duration = Duration::from_millis(20);
+
 pub(super) struct WorkflowHost {
     executor: Executor,
     delivery: Delivery,
     running: Mutex<Option<RunningPermit>>,
-    history: Mutex<Option<Arc<ShortHistory>>>,
+    history: Mutex<Option<Box<ShortHistory>>>,
     is_resumption: bool,
     leaves_no_steps: AtomicBool,
     pub(super) last_write: Mutex<Option<AdvanceRequest>>,
@@ -44,11 +47,16 @@ impl std::fmt::Debug for WorkflowHost {
 }
 
 impl WorkflowHost {
-    pub(super) fn new(executor: Executor, mut delivery: Delivery, running: RunningPermit) -> Self {
+    pub(super) fn new(
+        executor: Executor,
+        delivery: Delivery,
+        history: Option<Box<ShortHistory>>,
+        running: RunningPermit,
+    ) -> Self {
         Self {
             is_resumption: !Arc::ptr_eq(running.semaphore(), &executor.worker.slots.free),
             running: Mutex::new(Some(running)),
-            history: Mutex::new(delivery.history.take()),
+            history: Mutex::new(history),
             leaves_no_steps: AtomicBool::new(false),
             last_write: Mutex::default(),
             executor,
@@ -110,8 +118,8 @@ impl InlineHost for WorkflowHost {
         self.leaves_no_steps.store(true, Ordering::Relaxed);
     }
 
-    fn take_history(&self) -> Option<Arc<ShortHistory>> {
-        lock(&self.history).take()
+    fn take_history(&self) -> Option<Box<ShortHistory>> {
+        lock(&self.history).take().filter(|history| history.received_at.elapsed() < MAX_HISTORY_AGE)
     }
 
     fn write_with_suspension(&self, write: AdvanceRequest) {

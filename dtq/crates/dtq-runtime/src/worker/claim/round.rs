@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dtq_core::internal::failpoint;
 use dtq_core::store::{Claim, ClaimReply, LostAttempt, Quota, Result, StoreError, WorkQuery};
-use dtq_core::types::{Delivery, Status};
+use dtq_core::types::Status;
 use tokio::time::Instant;
 
 use super::ClaimLoop;
@@ -146,7 +146,7 @@ impl ClaimLoop {
         round.needs_threads |= claimed.over_quota;
         let is_large = claimed.deliveries.len() >= *self.capacity.overlapping_claims().start();
         round.has_backlog |= claimed.more && is_large;
-        self.start(std::mem::take(&mut claimed.deliveries), permits);
+        self.start(&mut claimed, permits);
         // A suspect has its own guard by now.
         drop(isolation);
         self.start_runs(&claimed.due_schedules).await;
@@ -159,16 +159,17 @@ impl ClaimLoop {
         QueueActivity::after_claim(&claimed, has_more, awaits_isolation)
     }
 
-    fn start(&self, deliveries: Vec<Delivery>, permits: &mut Permits) {
-        for delivery in deliveries {
+    fn start(&self, claimed: &mut ClaimReply, permits: &mut Permits) {
+        for delivery in std::mem::take(&mut claimed.deliveries) {
+            let history = claimed.histories.remove(&delivery.lease.task_id);
             let is_function = self.worker().registry.get(&delivery.task).is_some_and(|task| needs_thread(&task.def));
             // The store must not deliver more than requested. If it does, the lease of the rest expires, and
             // it is reclaimed.
             let Some(one) = permits.split(is_function) else { break };
             if !delivery.suspect {
-                self.executor.start(delivery, one, None);
+                self.executor.start(delivery, history, one, None);
             } else if let Some(guard) = self.worker().isolation.try_start_task(&delivery) {
-                self.executor.start(delivery, one, Some(guard));
+                self.executor.start(delivery, history, one, Some(guard));
             } else {
                 // A suspect message has started during the claim, or a redelivery has returned a second suspect.
                 self.executor.refuse(delivery);

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use dtq_core::internal::{join_boxed, lock};
-use dtq_core::store::{LostAttempt, Measurement, Store, Transition};
+use dtq_core::store::{LostAttempt, Measurement, Store, Suspension, SuspensionKind, Transition};
 use dtq_core::types::{AttemptCounts, Delivery, QueueName, Status};
 use tokio_util::sync::CancellationToken;
 
@@ -47,7 +47,11 @@ impl AttemptMetrics {
     pub(crate) fn ended(&self, delivery: &Delivery, task: &str, transition: &Transition) {
         let count: fn(&mut AttemptCounts) = match transition {
             Transition::Succeeded { .. } => |counts| counts.succeeded += 1,
-            Transition::Retry { .. } => |counts| counts.retried += 1,
+            Transition::Retry { .. }
+            | Transition::Suspend(Suspension { kind: SuspensionKind::Backoff(Some(_)), .. }) => {
+                |counts| counts.retried += 1
+            }
+            Transition::Release | Transition::Suspend(Suspension { kind: SuspensionKind::Yield { .. }, .. }) => return,
             Transition::Failed { .. } => |counts| counts.failed += 1,
             Transition::Snooze { .. }
             | Transition::Postpone { .. }
@@ -55,7 +59,6 @@ impl AttemptMetrics {
             | Transition::Cancelled { .. }
             | Transition::Dropped { .. }
             | Transition::RateLimited { .. } => |counts| counts.other += 1,
-            Transition::Release => return,
         };
         self.change(delivery.lease.task_id.queue(), task, count);
     }

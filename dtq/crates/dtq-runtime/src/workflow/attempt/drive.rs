@@ -11,7 +11,6 @@ use crate::client::Client;
 use crate::handler::inline::InlineCall;
 use crate::task::outcome::AttemptOutcome;
 use crate::workflow::execution::{Execution, Next};
-use crate::workflow::inline;
 use crate::workflow::journal::{Entry, Journal, Progress};
 
 /// How often an attempt with running inline steps reads the history, while anything else can resume the function.
@@ -30,7 +29,7 @@ impl Attempt<'_> {
         mut next: Next,
     ) -> Result<AttemptOutcome, Abort> {
         let (mut is_permitted, mut checked_at) = (true, Instant::now());
-        let had_yielded = execution.journal.has_yielded;
+        let yielded_for = execution.journal.yielded_for;
         loop {
             while let Some((command, reason)) = self.prepare_calls(&mut execution).await? {
                 execution.reject(command, reason)?;
@@ -55,9 +54,9 @@ impl Attempt<'_> {
             // Only a read can fire such a timer, and that costs less than a suspension.
             let has_due_timer = journal.is_stale && timer.is_some_and(|timer| timer <= journal.now);
             if self.inline.is_idle() && !has_due_timer {
-                let to_front = had_yielded && !self.inline.has_begun;
-                let slot_wait = runs_inline.then_some(SuspensionKind::Yield { to_front });
-                let suspension = self.suspension(&execution, timer, waits_for, slot_wait);
+                let to_front = yielded_for.is_some() && yielded_for == journal.yielded_for && !self.inline.has_begun;
+                let if_step_is_due = runs_inline.then_some(SuspensionKind::Yield { to_front });
+                let suspension = self.suspension(&execution, timer, waits_for, if_step_is_due);
                 self.runtime.put(execution);
                 return Ok(suspend(suspension));
             }
@@ -65,7 +64,7 @@ impl Attempt<'_> {
             let must_read = self.wait_for_event(&mut execution, timer).await;
             if is_permitted && self.inline.has_outcomes() && checked_at.elapsed() >= MAX_UNCHECKED {
                 checked_at = Instant::now();
-                // A cancelled workflow runs even in a paused queue.
+                // The store would also refuse because of a cancellation, even one that came too late.
                 is_permitted = self.inline.host.may_start().await || execution.journal.cancellation.is_some();
             }
             self.catch_up(&mut execution, must_read).await?;
@@ -159,20 +158,20 @@ impl Attempt<'_> {
         self.advance(AdvanceRequest { unless_cancelled: false, ..request }).await
     }
 
-    /// Returns how a workflow waits in the store. `slot_wait` applies if an inline step is due. It is `None` if the
-    /// attempt no longer tries to start such steps.
+    /// Returns how a workflow waits in the store. `if_step_is_due` is `None` if the attempt no longer tries to
+    /// start inline steps.
     fn suspension(
         &self,
         execution: &Execution,
         timer: Option<Timestamp>,
         waits_for: String,
-        slot_wait: Option<SuspensionKind>,
+        if_step_is_due: Option<SuspensionKind>,
     ) -> Suspension {
         let journal @ &Journal { now, wakes, writes, .. } = &execution.journal;
         let mut step_due = execution.waiting_inline().map(|(.., due)| due.max(journal.read_time())).min();
-        let kind = match slot_wait {
+        let kind = match if_step_is_due {
             Some(kind) if step_due.take_if(|due| *due <= now).is_some() => kind,
-            _ => inline::pending_failure(execution).map_or(SuspensionKind::Idle, SuspensionKind::Backoff),
+            _ => self.inline.backoff(execution),
         };
         let times = [timer, step_due, journal.deadline(self.ctx.policy().timeout), self.next_offer(journal)];
         Suspension { until: times.into_iter().flatten().min(), wakes, writes, waits_for, kind }

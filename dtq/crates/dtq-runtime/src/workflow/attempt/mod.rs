@@ -329,9 +329,10 @@ impl Attempt<'_> {
             must_write = true;
         }
         let (lines, report) = (execution.take_lines(), execution.take_report());
-        // Lines and reports follow the write, and a suspended workflow can add none.
         let suspends = matches!(next, Next::Wait { .. }) && !self.inline.has_begun;
-        self.write_batches(execution, progress, must_write, suspends && lines.is_empty() && report.is_none()).await?;
+        // Lines and reports come between the write and the suspension, and a test sends each settlement itself.
+        let may_combine = suspends && lines.is_empty() && report.is_none() && !self.runtime.is_check();
+        self.write_batches(execution, progress, must_write, may_combine).await?;
         for line in lines {
             self.ctx.log(line);
         }
@@ -394,13 +395,13 @@ impl Attempt<'_> {
     }
 
     /// Writes `progress` and enqueues the new steps, a batch at a time. If `must_write` is true, it writes once even if
-    /// there is no progress. If `suspends` is true, the last batch is written together with the suspension.
+    /// there is no progress. If `may_combine` is true, the last batch is written together with the suspension.
     async fn write_batches(
         &self,
         execution: &mut Execution,
         mut progress: Progress,
         mut must_write: bool,
-        suspends: bool,
+        may_combine: bool,
     ) -> Result<(), Abort> {
         let mut seen = execution.journal.cursor.clone();
         loop {
@@ -412,7 +413,7 @@ impl Attempt<'_> {
             must_write = false;
             let names = keyed_detached_names(&tasks);
             let request = self.progress_request(execution, take(&mut progress), tasks)?;
-            if suspends && names.is_empty() && execution.tasks_to_enqueue().next().is_none() {
+            if may_combine && names.is_empty() && execution.tasks_to_enqueue().next().is_none() {
                 self.inline.host.write_with_suspension(request);
                 return Ok(());
             }

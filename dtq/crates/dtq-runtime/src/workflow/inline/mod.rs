@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use dtq_core::build;
 use dtq_core::internal::codec;
-use dtq_core::store::Transition;
+use dtq_core::store::{SuspensionKind, Transition};
 use dtq_core::types::{ErrorKind, Failure, NewTask, StepRef, TaskId, Timestamp};
 use events::{InlineEntry, InlineEvent, InlineState, Key};
 use fnv::FnvHasher;
@@ -44,6 +44,8 @@ pub(super) struct InlineSteps {
     /// The slot that the next step takes over.
     slot: Option<InlineSlot>,
     pub(super) has_begun: bool,
+    /// True if a step has failed in this attempt of the workflow.
+    has_failed: bool,
 }
 
 /// An attempt of a step.
@@ -73,7 +75,18 @@ impl InlineSteps {
     pub(super) fn new(workflow: Context, host: Arc<dyn InlineHost>) -> Self {
         let (sender, receiver) = mpsc::unbounded_channel();
         let (running, ended, unconfirmed) = Default::default();
-        Self { workflow, host, running, sender, receiver, ended, unconfirmed, slot: None, has_begun: false }
+        Self {
+            workflow,
+            host,
+            running,
+            sender,
+            receiver,
+            ended,
+            unconfirmed,
+            slot: None,
+            has_begun: false,
+            has_failed: false,
+        }
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -136,7 +149,7 @@ impl InlineSteps {
                     slot => slot,
                 };
                 let Some(slot) = slot else {
-                    if self.is_idle() && !execution.journal.has_yielded {
+                    if self.is_idle() && execution.journal.yielded_for != Some(key) {
                         events.push((key, InlineEvent::Yielded));
                     }
                     break;
@@ -192,6 +205,7 @@ impl InlineSteps {
             let Some(running) = self.running.remove(&step) else { continue };
             // Further slots are freed, so that a wide step leaves room for other tasks.
             self.slot = self.slot.take().or(slot);
+            self.has_failed |= transition.failure().is_some();
             let event = event_of(transition, running.is_cancelled, now);
             if !matches!(event, InlineEvent::Succeeded(_)) {
                 running.stop();
@@ -231,19 +245,25 @@ impl InlineSteps {
         self.unconfirmed.drain(..).filter(is_missing).map(|(_, entry)| entry).collect()
     }
 
+    /// Returns how the workflow is suspended if no step is due.
+    pub(super) fn backoff(&self, execution: &Execution) -> SuspensionKind {
+        let failing = execution.waiting_inline().filter_map(|(key, NewTask { task, .. }, _)| {
+            Some((task, execution.journal.inline_state(key).filter(|state| state.is_failing)?.failures.last()?))
+        });
+        let Some((task, last)) = failing.max_by_key(|(_, last)| last.ended_at) else { return SuspensionKind::Idle };
+        // The other kinds would say something about the workflow itself, such as that it has lost its worker.
+        let kind = Some(last.failure.kind).filter(|kind| matches!(kind, ErrorKind::Timeout | ErrorKind::Panic));
+        let message = format!("step `{task}`: {}", last.failure.message);
+        let failure = Failure::new(kind.unwrap_or(ErrorKind::Error), message);
+        // In a later attempt, the record already has the failures of the earlier ones.
+        SuspensionKind::Backoff((self.has_failed || self.workflow.attempt() == 1).then_some(failure))
+    }
+
     fn attempt(&self, journal: &Journal, key: Key, task: String) -> InlineAttempt {
         let number = journal.inline_state(key).map_or(0, |earlier| earlier.used_attempts) + 1;
         let step = build!(StepRef { id: step_id(self.workflow.task_id(), key), task });
         InlineAttempt::new(self.workflow.clone(), step, number)
     }
-}
-
-/// Returns the latest error of a step that waits for its retry, as an error of its workflow.
-pub(super) fn pending_failure(execution: &Execution) -> Option<Failure> {
-    execution.waiting_inline().find_map(|(key, NewTask { task, .. }, _)| {
-        let last = execution.journal.inline_state(key).filter(|state| state.is_failing)?.failures.last()?;
-        Some(Failure::new(ErrorKind::Error, format!("step `{task}`: {}", last.failure.message)))
-    })
 }
 
 /// Derives the id of a step. Functions use their id as an idempotency key, so each step needs one of its own.
