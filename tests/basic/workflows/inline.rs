@@ -337,7 +337,7 @@ async fn a_workflow_that_waits_for_a_slot_keeps_its_timers_signals_timeout_and_t
     .await;
     let step = steps(&fixture, ticking.id()).await.remove(0);
     assert_eq!((step.is_inline, step.waits_for.as_deref()), (true, Some("a slot")));
-    let later = step_note::enqueue("later".into()).on(&fixture.client).await.unwrap();
+    step_note::enqueue("later".into()).on(&fixture.client).await.unwrap();
 
     signalled.signal(GO, ()).await.unwrap();
     assert_eq!(signalled.result(TIMEOUT).await.unwrap(), "signal");
@@ -346,11 +346,15 @@ async fn a_workflow_that_waits_for_a_slot_keeps_its_timers_signals_timeout_and_t
     fixture.reaches(&late, Status::Cancelled).await;
     eventually("it has ticked", async || (stored_history(w, &ticking).await.0 == 3).then_some(())).await;
     fixture.reaches(&ticking, Status::Queued).await;
+    // It has gone to the end again. Further events must wait, so it stays before this task.
+    w.advance(Duration::from_secs(30));
+    let last = step_note::enqueue("last".into()).on(&fixture.client).await.unwrap();
+    ticking.signal(Signal::<()>::new("other"), ()).await.unwrap();
 
     fixture.probe.open(1);
     assert_eq!(ticking.result(TIMEOUT).await.unwrap(), "step");
-    later.result(TIMEOUT).await.unwrap();
-    assert_eq!(fixture.probe.notes(), ["occupies", "step", "later"]);
+    last.result(TIMEOUT).await.unwrap();
+    assert_eq!(fixture.probe.notes(), ["occupies", "later", "step", "last"]);
     worker.stop().await;
 }
 
@@ -569,6 +573,36 @@ async fn a_lost_lease_uses_an_attempt_of_the_running_step(w: &World) {
     }
 }
 
+async fn steps_that_may_have_crashed_their_worker_run_one_at_a_time(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let handles = flow_inline_wait::enqueue_many([(); 3]).on(&fixture.client).await.unwrap();
+    let mut config = WorkerFixture::config().lease(Duration::from_secs(3));
+    config.heartbeat = Duration::from_millis(200);
+    let worker = fixture.worker_with(config).await;
+    fixture.probe.wait_for("waits", 3).await;
+    let unknown = vec!["flow_inline_wait".to_owned()];
+    let reclaim = Claim { unknown, sweep: true, worker: dtq_tests::worker("other"), ..claim_request(1) };
+    let are_reclaimed = async || {
+        w.advance(Duration::from_secs(4));
+        w.store().claim(reclaim.clone()).await.unwrap();
+        (w.record(handles[0].id()).await.crashes > 0).then_some(())
+    };
+    eventually("the workflows are reclaimed", are_reclaimed).await;
+    fixture.probe.wait_for("cancelled", 3).await;
+
+    // Each step has one attempt left.
+    fixture.probe.wait_for("waits", 4).await;
+    eventually("the others wait", async || (w.stats().await.waiting == 2).then_some(())).await;
+    assert_eq!(fixture.probe.count("waits"), 4);
+    fixture.probe.open(3);
+    let all_succeed = async || {
+        w.advance(Duration::from_millis(20));
+        (w.stats().await.succeeded == 3).then_some(())
+    };
+    eventually("all succeed", all_succeed).await;
+    worker.stop().await;
+}
+
 #[dtq::task]
 async fn flow_inline_endless(flow: &Flow, round: u32) -> Result<(), TaskError> {
     for _ in 0..if round == 0 { 2 } else { u32::MAX } {
@@ -759,6 +793,7 @@ on_all_stores! {
     a_signal_during_a_step_is_seen_after_it_and_repeats_nothing,
     a_cancellation_reaches_a_step_and_keeps_a_late_result,
     the_deadline_stops_a_step,
+    steps_that_may_have_crashed_their_worker_run_one_at_a_time,
     a_workflow_knows_the_time_although_middleware_has_delayed_it,
     a_shutdown_drains_a_step_and_starts_no_further_one,
     a_step_that_a_shutdown_cuts_off_keeps_its_attempt,

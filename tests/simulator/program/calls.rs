@@ -197,8 +197,7 @@ impl Prepared<'_> {
             }
         }
         self.options.iter().any(|option| match *option {
-            CallOption::Delay(delay) => is_ordered || ttl.is_some_and(|ttl| delay >= ttl),
-            CallOption::At(_) => is_ordered,
+            CallOption::Delay(delay) | CallOption::At(delay) => is_ordered || ttl.is_some_and(|ttl| delay >= ttl),
             CallOption::With(TaskOption::InQueue(queue)) => {
                 (is_ordered || has_limits || function.has_key()) && queue != function.queue()
             }

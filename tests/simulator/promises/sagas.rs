@@ -490,10 +490,11 @@ impl<'a> Saga<'a> {
     /// Returns true if a step has never run, and its first claim came after a timeout of its workflows.
     fn is_stopped_by_deadline(&self, step: &TaskEntry) -> bool {
         let Some(start) = step.first(EventKind::Started) else { return false };
-        let has_run = step
-            .label
-            .as_ref()
-            .is_some_and(|label| self.members_of(label).count() == 1 && !self.ledger.calls[label].runs.is_empty());
+        // After a restart, the same call has another task.
+        let is_own = |run: &Tick| !self.was_requeued(start.seen..*run);
+        let has_run = step.label.as_ref().is_some_and(|label| {
+            self.members_of(label).count() == 1 && self.ledger.calls[label].runs.iter().any(is_own)
+        });
         step.attempts.is_empty() && !has_run && may_have_timed_out(self.ledger, self.id, start.at)
     }
 

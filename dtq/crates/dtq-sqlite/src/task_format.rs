@@ -456,12 +456,6 @@ impl Head {
         }
     }
 
-    /// Returns true for a started workflow that waits among the ordinary tasks.
-    pub(crate) fn has_yielded(&self) -> bool {
-        let is_ordinary = self.key < CANCELLED && !self.flags.is_suspect();
-        self.flags.is_started_workflow() && self.status == Status::Queued && is_ordinary
-    }
-
     /// Returns true if the task waits for the earlier ones of its ordered group.
     pub(crate) fn waits_for_group(&self) -> bool {
         self.status == Status::Waiting && self.flags.is_ordered() && !self.flags.is_started_workflow()

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use dtq::store::{
-    ActionRequest, AdvanceRequest, Claim, ClaimKind, HistoryCursor, HistoryEntry, RenewOutcome, SettleOutcome,
-    Settlement, SignalOutcome, SignalRequest, Suspension, SuspensionKind, TaskAction, Transition,
+    AdvanceRequest, Claim, ClaimKind, HistoryCursor, HistoryEntry, RenewOutcome, SettleOutcome, Settlement,
+    SignalOutcome, SignalRequest, Suspension, SuspensionKind, TaskAction, Transition,
 };
 use dtq::types::event::EventKind;
 use dtq::types::{Delivery, ErrorKind, Failure, Status, Timestamp};
 use dtq_tests::workflow_requests::first_advance;
-use dtq_tests::{LEASE, TaskBuilder, World, claim_request, on_all_stores, task, worker};
+use dtq_tests::{LEASE, World, claim_request, on_all_stores, task, worker};
 
 async fn a_released_task_is_queued_again_at_once(w: &World) {
     let first = w.running(task("a")).await;
@@ -99,7 +99,7 @@ fn suspension(kind: SuspensionKind, until: Option<Timestamp>) -> Transition {
     Transition::Suspend(Suspension { kind, until, writes: 1, waits_for: "a signal".into(), wakes: 0 })
 }
 
-const YIELD: SuspensionKind = SuspensionKind::Yield { to_front: false };
+const YIELD: SuspensionKind = SuspensionKind::Yield { wakes_on_entries: true };
 const MINUTE: Duration = Duration::from_secs(60);
 
 async fn signal(w: &World, workflow: &Delivery) {
@@ -126,17 +126,13 @@ async fn a_workflow_that_yields_waits_behind_the_other_tasks(w: &World) {
     w.settle_to(&again, Transition::Succeeded { result: None }, Status::Succeeded).await;
 }
 
-async fn a_workflow_that_yields_again_goes_to_the_front(w: &World) {
-    for group in [None, Some("g")] {
-        let in_group = |task: TaskBuilder| if let Some(group) = group { task.group(group) } else { task };
-        let workflow = w.running(in_group(task("flow").workflow())).await;
-        assert!(w.store().advance(first_advance(&workflow.lease, Vec::new())).await.unwrap());
-        w.enqueue(if group.is_some() { in_group(task("flow")) } else { task("urgent").priority(9) }).await;
-        w.settle_to(&workflow, suspension(SuspensionKind::Yield { to_front: true }, None), Status::Queued).await;
-        assert!(resumptions(w).await.is_empty());
-        assert_eq!(w.claim_one().await.lease.task_id, workflow.lease.task_id);
-        w.claim_one().await;
-    }
+async fn a_workflow_that_yields_can_ignore_signals_but_not_a_cancellation(w: &World) {
+    let workflow = started_workflow(w).await;
+    w.settle_to(&workflow, suspension(SuspensionKind::Yield { wakes_on_entries: false }, None), Status::Queued).await;
+    signal(w, &workflow).await;
+    assert!(resumptions(w).await.is_empty());
+    w.cancel(&workflow.lease.task_id).await;
+    assert_eq!(resumptions(w).await.len(), 1);
 }
 
 async fn a_timer_resumes_a_workflow_that_has_yielded_or_backs_off(w: &World) {
@@ -194,11 +190,11 @@ async fn a_backoff_is_a_failure_that_an_operator_can_end(w: &World) {
     assert_eq!(Vec::from_iter(record.attempts.into_iter().map(|attempt| attempt.failure)), [failure]);
     assert!(w.store().queue_status(id.queue()).await.unwrap().failing_since.is_some());
 
-    // A worker that starts resumes some workflows, which is neither a failure nor the end of the backoff.
-    w.store().act(ActionRequest::run_now(id.queue().clone(), vec![id.clone()])).await.unwrap();
+    // A resumption during the backoff is no further failure.
+    w.advance(MINUTE);
     let resumed = resumptions(w).await.remove(0);
-    w.settle_to(&resumed, suspension(SuspensionKind::Backoff(None), Some(w.now().plus(MINUTE))), Status::Retrying)
-        .await;
+    let backoff = suspension(SuspensionKind::Backoff(None), Some(w.now().plus(MINUTE)));
+    w.settle_to(&resumed, backoff, Status::Retrying).await;
     assert_eq!(w.record(id).await.attempts.len(), 1);
     assert!(w.store().queue_status(id.queue()).await.unwrap().failing_since.is_some());
 
@@ -259,7 +255,7 @@ on_all_stores! {
     a_write_and_its_suspension_have_the_same_effect_in_one_call_or_two,
     a_delivered_history_equals_the_stored_one,
     a_workflow_that_yields_waits_behind_the_other_tasks,
-    a_workflow_that_yields_again_goes_to_the_front,
+    a_workflow_that_yields_can_ignore_signals_but_not_a_cancellation,
     a_timer_resumes_a_workflow_that_has_yielded_or_backs_off,
     a_signal_or_a_cancellation_resumes_a_workflow_before_or_after_any_suspension,
     a_backoff_is_a_failure_that_an_operator_can_end,

@@ -208,8 +208,7 @@ pub enum HistoryEntry {
     },
     /// An operator wants the unreadable signals to be dropped.
     DropSignals,
-    /// An operator has ended the backoff of the workflow, and so those of its inline steps. An action without an actor
-    /// leaves no such entry.
+    /// The backoff of the workflow was ended early, which also ends those of its inline steps.
     RunNow,
 }
 
@@ -342,11 +341,10 @@ pub enum SuspensionKind {
     /// `RetryScheduled`.
     Backoff(Option<Failure>),
     /// One is due, and needs a slot. The workflow is `queued` at the end of its priority, where ordinary claims find
-    /// it. If its time comes or an entry resumes it first, it becomes a resumption. Event: `Released`.
+    /// it. If its time comes first, or its cancellation is requested, it becomes a resumption. Event: `Released`.
     Yield {
-        /// True if it has already waited for this step. It then goes to the front, like a
-        /// [rate-limited](super::Transition::RateLimited) task, so that frequent timers or signals cannot starve it.
-        to_front: bool,
+        /// True if a signal or the end of a step also makes it a resumption.
+        wakes_on_entries: bool,
     },
 }
 

@@ -8,7 +8,7 @@
 CREATE TYPE action AS (
     name text, statuses status[], includes_discarded boolean, mode text, reason text,
     payload_hash bigint, has_secrets boolean,
-    audit jsonb, force boolean, dry_run boolean, priority int, delay_ms bigint, due_at_ms bigint, max_attempts bigint,
+    force boolean, dry_run boolean, priority int, delay_ms bigint, due_at_ms bigint, max_attempts bigint,
     max_crashes bigint, ttl_ms bigint, retention_ms bigint, dead_letter boolean
 );
 
@@ -209,8 +209,7 @@ BEGIN
             IF _task.status = 'waiting' THEN
                 PERFORM wake(_task.id);
             ELSE
-                PERFORM append_entries(_task.id, ARRAY['"run_now"'])
-                WHERE _task.workflow_started AND _action.audit IS NOT NULL;
+                PERFORM append_entries(_task.id, ARRAY['"run_now"']) WHERE _task.workflow_started;
                 PERFORM promote(_task);
             END IF;
         WHEN 'change' THEN PERFORM change_task(_task, _action);

@@ -82,15 +82,17 @@ END $$;
 -- Counts reasons to resume a workflow, and makes it ready if it is suspended.
 CREATE FUNCTION wake(_workflow bigint, _reasons bigint DEFAULT 1) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-    _own workflows;
+    _is_suspended boolean;
+    _task tasks;
 BEGIN
-    UPDATE workflows SET wakes = wakes + _reasons WHERE task = _workflow RETURNING * INTO _own;
-    IF _own.waits_for IS NOT NULL THEN
-        PERFORM promote(lock_task(_workflow));
-    ELSIF _own.writes > 0 AND (SELECT level >= front_level() FROM tasks WHERE id = _workflow) THEN
-        -- It has yielded, and waits among the ordinary tasks. A claim of resumptions takes it from there.
-        UPDATE workflows SET resume_at = clock() WHERE task = _workflow;
-        PERFORM note_work(_own.queue, 'resumptions');
+    UPDATE workflows SET wakes = wakes + _reasons WHERE task = _workflow
+    RETURNING waits_for IS NOT NULL INTO _is_suspended;
+    _task := lock_task(CASE WHEN _is_suspended THEN _workflow END);
+    IF _task.status < 'queued' THEN
+        PERFORM promote(_task);
+    ELSIF _task.status = 'queued' THEN
+        -- It has yielded, and now becomes a resumption. If it is running, a claim has taken it since.
+        PERFORM set_status(_task, 'queued', _event => NULL);
     END IF;
 END $$;
 
@@ -123,20 +125,17 @@ BEGIN
         _status := delay(_task, 'retrying', _due_at, 'retry_scheduled');
     ELSIF NOT _is_up_to_date THEN
         _status := set_status(_task, 'queued', 'released');
-    ELSIF _kind = 'yield' THEN
-        _status := set_status(_task, 'queued', 'released', level_of(_task.priority));
-    ELSIF _task.group_name = '' THEN
-        _status := set_status(_task, 'queued', 'released', front_level());
     ELSE
-        _status := set_status(_task, 'queued', 'released', level_of(_task.priority),
-                              _position => nextval('numbers') - (1::bigint << 62));
+        _status := set_status(_task, 'queued', 'released', level_of(_task.priority));
     END IF;
 
-    IF _is_up_to_date AND _status <> 'queued' THEN
-        UPDATE workflows SET waits_for = _suspension ->> 'waits_for' WHERE task = _task.id;
-    ELSIF _is_up_to_date AND _due_at < 'infinity' THEN
-        UPDATE workflows SET resume_at = _due_at WHERE task = _task.id;
-        PERFORM note_work(_task.queue, 'resumptions');
+    IF _is_up_to_date THEN
+        -- A workflow that has yielded has no due time, so it has no `resume_at` yet.
+        UPDATE workflows
+        SET resume_at = coalesce(resume_at, nullif(_due_at, 'infinity')),
+            waits_for = CASE WHEN _kind <> 'yield_until_timer' THEN _suspension ->> 'waits_for' END
+        WHERE task = _task.id;
+        PERFORM note_work(_task.queue, 'resumptions') WHERE _due_at < 'infinity';
     END IF;
     RETURN _status;
 END $$;

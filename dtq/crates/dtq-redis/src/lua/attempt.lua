@@ -95,8 +95,9 @@ local function suspend(q, task, time, has_failed, kind, wakes, writes, waits_for
   -- wake-up.
   local has_new_entries = (counters[1] or '0') ~= wakes or (counters[2] or '0') ~= writes
   if has_new_entries then time = q.now end
-  if kind == 'yield' or kind == 'yield_to_front' then
-    backlog.make_ready(q, task, kind == 'yield' and tasks.own_priority(task) or ready.FRONT, tasks.ready_since(task))
+  task.suspended = not has_new_entries and kind ~= 'yield_until_timer' and waits_for or nil
+  if kind == 'yield' or kind == 'yield_until_timer' then
+    backlog.make_ready(q, task, tasks.own_priority(task), tasks.ready_since(task))
     due.set_timer(q, task, time)
     queue.event(q, 'released', task.id, task.attempt)
     return 'queued'
@@ -112,7 +113,6 @@ local function suspend(q, task, time, has_failed, kind, wakes, writes, waits_for
     task.attempt = 1 -- The workflow has made progress, so its next failure counts as the first.
     failing.remove(q, task)
   end
-  task.suspended = not has_new_entries and waits_for or nil
   backlog.delay(q, task, status, time, has_new_entries and 0 or nil)
   queue.event(q, event, task.id, task.attempt)
   return status

@@ -70,7 +70,7 @@ function backlog.delay(q, task, status, time, delay)
   tasks.write_delayed(q, task, status, time, delay)
   due.add_task(q, task.id, status, time)
   if status ~= 'waiting' then due.update_urgent(q, task, time) end
-  if tasks.is_started_workflow(task) and time < due.NEVER then due.set_timer(q, task, time) end
+  if tasks.is_started_workflow(task) then due.set_timer(q, task, time) end
 end
 
 -- Stores the changes of a task with a due time that keeps its status.

@@ -10,7 +10,7 @@
 --   next           the first of all these times. A claim reads only this string while nothing is due.
 --   timers         sorted set: the started workflows in these sets that have a time, for the claims of resumptions. The
 --                  score is 0 if the workflow is due and its cancellation was requested, because a pause does not stop
---                  it. A workflow that has yielded is a member even without a time, until its next attempt ends.
+--                  it. A workflow that has yielded may be a member too, until its next attempt ends.
 --
 -- Changes are written at the end of the call. Until then, `q.due[set][member]` is the new time, or false for a removal.
 -- `q.first_added` and `q.first_removed` are the earliest times that they add and remove.
@@ -161,6 +161,7 @@ end
 
 -- Sets the time of a started workflow in `timers`. Notifies a worker if the workflow is due or has the first time.
 function due.set_timer(q, task, time)
+  if time >= due.NEVER then return end
   local is_due = time <= q.now
   local score = time
   if is_due and task.record.cancel then score = 0 end

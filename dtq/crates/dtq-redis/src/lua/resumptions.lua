@@ -2,13 +2,12 @@
 -- due.lua) and notification (`resume` in queue.lua), so that they never wait behind other tasks. operations/claim.lua
 -- describes `claim`.
 
-local backlog = require('backlog')
 local config = require('limits/config')
 local delivery = require('delivery')
-local due = require('due')
 local queue = require('queue')
 local ready = require('ready')
 local tasks = require('tasks')
+local workflows = require('workflows')
 
 local resumptions = {}
 
@@ -20,21 +19,14 @@ local function promote(q, latest)
   for _, id in ipairs(ids) do
     local task = tasks.find_unfinished(q, id)
     local time = task and task.record.due
-    if not time then
-      redis.call('ZREM', timers, id)
-      if task and task.status == 'queued' and task.entry then
-        -- It has yielded, and now becomes a resumption.
-        task.from = task.record.from
-        backlog.withdraw(q, task)
-        backlog.make_ready(q, task, tasks.ready_stream(task), tasks.ready_since(task))
-        bytes = bytes + #task.payload
-      end
-    elseif time > q.now then
+    if time and time > q.now then
       redis.call('ZADD', timers, time, id) -- The clock was set back.
     else
-      due.remove_task(q, task)
-      backlog.promote(q, task)
-      bytes = bytes + #task.payload
+      redis.call('ZREM', timers, id)
+      if task then
+        workflows.resume(q, task)
+        bytes = bytes + #task.payload
+      end
     end
     if bytes >= ready.BYTES then break end
   end
@@ -54,7 +46,7 @@ function resumptions.claim(q, claim, read_state)
   local first = tonumber(redis.call('ZRANGE', q.root .. 'timers', 0, 0, 'WITHSCORES')[2] or math.huge)
   claim.has_more = claim.has_more or first <= latest
     or (not is_drained and ready.has_unread(q, streams, claim.last_read))
-  if not is_paused and first < due.NEVER then claim.next_due = math.max(0, first - q.now) end
+  if not is_paused and first < math.huge then claim.next_due = math.max(0, first - q.now) end
 
   if claim.has_more then
     claim.status = 'more'

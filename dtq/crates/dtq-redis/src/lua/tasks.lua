@@ -536,6 +536,7 @@ function tasks.write_ready(q, task, entry)
   local old = task.record
   local record = {
     from = task.from, failures = old.failures, flags = old.flags, cancel = old.cancel, dropped = old.dropped,
+    suspended = task.suspended,
   }
   if old.damaged then
     record.entry = entry

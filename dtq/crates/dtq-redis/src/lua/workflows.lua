@@ -72,10 +72,16 @@ function workflows.mark(q, task, flag)
   if flags.set(task, flag) then workflows.update(q, task) end
 end
 
--- Makes a workflow ready that waits for an entry, a retry or a time.
+-- Makes a workflow a resumption if it waits for an entry, a retry or a time, or has yielded.
 function workflows.resume(q, task)
-  due.remove_task(q, task)
-  backlog.promote(q, task)
+  if task.record.status then
+    due.remove_task(q, task)
+    backlog.promote(q, task)
+  elseif task.status == 'queued' and task.entry then
+    task.from = task.record.from
+    backlog.withdraw(q, task)
+    backlog.make_ready(q, task, tasks.ready_stream(task), tasks.ready_since(task))
+  end
 end
 
 -- Adds an entry to a history, without resuming the workflow.
@@ -97,8 +103,6 @@ function workflows.append_and_wake(q, id, entry)
     workflows.resume(q, tasks.find_unfinished(q, id))
   elseif task.defect then
     due.hasten(q, id) -- The next claim makes it a dead letter.
-  elseif task.record.entry and redis.call('ZSCORE', q.root .. 'timers', id) then
-    due.set_timer(q, task, q.now) -- It has yielded.
   end
 end
 

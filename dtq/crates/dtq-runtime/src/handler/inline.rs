@@ -28,6 +28,9 @@ pub(crate) trait InlineHost: Send + Sync + Debug {
     /// Takes a slot, unless all are busy, or the attempt is a resumption, which has passed no limit.
     fn acquire_slot(&self) -> BoxFuture<'_, Option<InlineSlot>>;
 
+    /// Keeps other suspects from starting until the result is dropped. Returns `None` if one is running.
+    fn isolate(&self) -> Option<Box<dyn Send + Sync>>;
+
     /// Runs the attempt of an inline step in a new Tokio task.
     fn start(&self, step: InlineCall);
 
@@ -47,6 +50,8 @@ pub(crate) struct InlineCall {
     pub(crate) task: NewTask,
     pub(crate) token: CancellationToken,
     pub(crate) slot: InlineSlot,
+    /// See [`InlineHost::isolate`].
+    pub(crate) isolation: Option<Box<dyn Send + Sync>>,
     pub(crate) ends: mpsc::UnboundedSender<InlineEnd>,
 }
 

@@ -25,9 +25,12 @@ pub(super) async fn resume(store: &dyn Store, queues: &[QueueName]) {
 }
 
 async fn resume_in(store: &dyn Store, queue: &QueueName) -> Result<()> {
-    run_now(store, queue, store.with_unreadable_signals(queue, LIMIT).await?).await?;
-
     let mut blocked = store.list(TaskQuery::new(queue.clone(), Status::Retrying, LIMIT)).await?.tasks;
+    let mut with_signals = store.with_unreadable_signals(queue, LIMIT).await?;
+    // This must not end the backoff of an inline step.
+    with_signals.retain(|id| blocked.iter().all(|retrying| retrying.id != *id));
+    run_now(store, queue, with_signals).await?;
+
     blocked.retain(|task| task.last_failure.as_ref().is_some_and(|failure| failure.kind == ErrorKind::Blocked));
     let mut ids = Vec::new();
     for tasks in blocked.chunks(CONCURRENT_READS) {

@@ -511,7 +511,7 @@ impl<'a> Events<'a> {
         let unfinished = self.unfinished.get(&tasks.store_number).into_iter().flatten();
         event.task_ids = ended(false).chain(unfinished).chain(ended(true)).cloned().collect();
         event.task = event.task_ids.first().cloned();
-        let has_yielded = self.journal.yielded_for.is_some_and(|(number, _)| number == tasks.store_number);
+        let has_yielded = self.journal.yielded_for.is_some_and(|((number, _), _)| number == tasks.store_number);
         event.is_inline = !tasks.inline.is_empty() || has_yielded && event.task.is_none();
         let mut attempts = Vec::from_iter(tasks.inline.values().flat_map(|attempts| &attempts.failures));
         attempts.sort_by_key(|attempt| attempt.ended_at);

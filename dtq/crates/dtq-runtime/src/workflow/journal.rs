@@ -485,8 +485,8 @@ pub(super) struct Journal {
     /// The position of a request to drop the unreadable signals that no worker has carried out yet. It applies only to
     /// the signals before it.
     pub(super) drop_request: Option<Position>,
-    /// The inline step for which the workflow has gone to its queue, unless one has started since.
-    pub(super) yielded_for: Option<Key>,
+    /// The inline step for which the workflow has gone to its queue, and since when, unless one has started since.
+    pub(super) yielded_for: Option<(Key, Timestamp)>,
     /// The steps that have become complete since the execution last looked.
     pub(super) completed: Vec<Number>,
     /// The cancellation request that is in effect. A requeue usually moves it to `earlier_cancellations`.
@@ -614,7 +614,8 @@ impl Journal {
     }
 
     pub(super) fn apply_inline(&mut self, entry: InlineEntry) {
-        self.yielded_for = matches!(entry.event, InlineEvent::Yielded).then_some(entry.step);
+        self.yielded_for =
+            matches!(entry.event, InlineEvent::Yielded).then_some((entry.step, Timestamp::from_millis(entry.at)));
         if self.yielded_for.is_some() {
             return;
         }

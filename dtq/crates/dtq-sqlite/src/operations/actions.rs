@@ -84,7 +84,7 @@ fn act_on_task(txn: &mut QueueTxn<'_>, request: &ActionRequest, target: &Target)
         }
         TaskAction::RunNow if head.status == Status::Waiting => txn.wake(head.seq)?,
         TaskAction::RunNow => {
-            if head.flags.is_started_workflow() && !request.actor.name.is_empty() {
+            if head.flags.is_started_workflow() {
                 txn.append(head.seq, &HistoryEntry::RunNow)?;
             }
             promote_task(txn, &head)?;

@@ -64,7 +64,8 @@ fn promote(txn: &mut QueueTxn<'_>) -> JobResult<()> {
                WHERE workflows.queue = ?1 AND timer <= ?2 ORDER BY timer, task LIMIT ?3";
     for seq in txn.conn.query_batch(sql, params![txn.queue.id, latest, sql_int(BATCH)])? {
         let Some(head) = txn.by_row(seq)? else { continue };
-        if head.has_yielded() {
+        if head.status == Status::Queued {
+            // It has yielded, and now becomes a resumption.
             txn.make_ready(&head, head.attempt, head.settled, head.started_at)?;
         } else if !head.status.has_due_time() {
             txn.set_timer(&head, None)?;

@@ -249,8 +249,11 @@ impl QueueTxn<'_> {
     pub(super) fn wake_for(&mut self, workflow: i64, reasons: u32) -> JobResult<()> {
         self.conn.execute("UPDATE workflows SET wakes = wakes + ?2 WHERE task = ?1", params![workflow, reasons])?;
         match self.by_row(workflow)? {
-            Some(head) if head.flags.is_suspended() => promote_task(self, &head),
-            Some(head) if head.has_yielded() => self.set_timer(&head, Some(self.now.as_millis())),
+            Some(head) if head.flags.is_suspended() && head.status.has_due_time() => promote_task(self, &head),
+            // It has yielded, and now becomes a resumption. If it is running, a claim has taken it since.
+            Some(head) if head.flags.is_suspended() && head.status == Status::Queued => {
+                self.make_ready(&head, head.attempt, head.settled, head.started_at)
+            }
             _ => Ok(()),
         }
     }
@@ -273,11 +276,13 @@ impl QueueTxn<'_> {
             SuspensionKind::Idle => (Status::Waiting, 1, EventKind::Suspended),
             SuspensionKind::Backoff(Some(_)) => (Status::Retrying, head.attempt, EventKind::RetryScheduled),
             SuspensionKind::Backoff(None) => (Status::Retrying, head.attempt.max(2) - 1, EventKind::RetryScheduled),
-            SuspensionKind::Yield { to_front } => {
-                let sequence = self.queue.next_sequence();
-                let key = if to_front { sequence } else { place(head.priority, sequence) };
+            SuspensionKind::Yield { wakes_on_entries } => {
+                let key = place(head.priority, self.queue.next_sequence());
                 self.make_ready_at(head, key, head.attempt, settled, ready_at)?;
                 self.set_timer(head, Some(due))?;
+                if wakes_on_entries {
+                    self.set_flags(head.seq, TaskFlags::SUSPENDED)?;
+                }
                 self.queue.event(EventKind::Released, head.attempt, head.id());
                 return Ok(Status::Queued);
             }

@@ -95,7 +95,7 @@ pub const fn suspension_kind(kind: &SuspensionKind) -> &'static str {
     match kind {
         SuspensionKind::Idle => "idle",
         SuspensionKind::Backoff(_) => "backoff",
-        SuspensionKind::Yield { to_front: false } => "yield",
-        SuspensionKind::Yield { to_front: true } => "yield_to_front",
+        SuspensionKind::Yield { wakes_on_entries: true } => "yield",
+        SuspensionKind::Yield { wakes_on_entries: false } => "yield_until_timer",
     }
 }

@@ -32,7 +32,7 @@ return protocol.operation(function(q, request)
       order.continue(q, task.name, task.options)
       return tasks.find_unfinished(q, task.id).status == 'waiting' and 'waiting' or 'done'
     end
-    if tasks.is_started_workflow(task) and request.audit then workflows.append(q, task.id, '"run_now"') end
+    if tasks.is_started_workflow(task) then workflows.append(q, task.id, '"run_now"') end
     due.remove_task(q, task)
     order.promote(q, task)
     return 'done'

@@ -13,6 +13,7 @@ use dtq_core::internal::{boxed, lock};
 use dtq_core::store::{AdvanceRequest, Settlement, ShortHistory, Transition};
 use dtq_core::types::{Backoff, Delivery, ErrorKind, Failure, Lease};
 use futures_util::future::BoxFuture;
+use tokio::time::timeout;
 use tracing::Instrument;
 
 use super::execute::{Executor, Role};
@@ -21,6 +22,7 @@ use crate::handler::panics;
 use crate::secret::POSTPONE_DELAY;
 use crate::task::outcome::AttemptOutcome;
 use crate::worker::state::capacity::RunningPermit;
+use crate::worker::state::isolation::PROBATION;
 
 /// How long a step waits for a slot that a pending claim has reserved.
 const SLOT_PATIENCE: Duration = Duration::from_millis(50);
@@ -96,6 +98,11 @@ impl InlineHost for WorkflowHost {
         })
     }
 
+    fn isolate(&self) -> Option<Box<dyn Send + Sync>> {
+        // A workflow that is a suspect itself already has the guard.
+        Some(if self.delivery.suspect { Box::new(()) } else { Box::new(self.executor.worker.isolation.try_start()?) })
+    }
+
     fn start(&self, call: InlineCall) {
         let InlineCall { attempt, task, .. } = &call;
         // The store never sees this delivery. It lets the step run like any task.
@@ -129,7 +136,7 @@ impl InlineHost for WorkflowHost {
 
 impl Executor {
     async fn run_inline(self, mut delivery: Delivery, call: InlineCall) {
-        let InlineCall { attempt, token, slot, ends, .. } = call;
+        let InlineCall { attempt, token, slot, isolation, ends, .. } = call;
         let transition = if let Some(registration) = self.worker.registry.get(&delivery.task) {
             let def = &registration.def;
             delivery.policy.timeout = delivery.policy.timeout_or(def.policy.timeout);
@@ -144,8 +151,11 @@ impl Executor {
                 let ended = ended.filter(|ended| !is_stopped(ended));
                 ended.map_or(Transition::Release, |ended| self.decide(&delivery, &def.backoff, ended))
             });
-            let transition =
-                attempt.await.unwrap_or_else(|panicked| self.decide(&delivery, &Backoff::DEFAULT, panicked));
+            let mut attempt = std::pin::pin!(attempt);
+            let early = if isolation.is_some() { timeout(PROBATION, &mut attempt).await.ok() } else { None };
+            drop(isolation);
+            let ended = if let Some(ended) = early { ended } else { attempt.await };
+            let transition = ended.unwrap_or_else(|panicked| self.decide(&delivery, &Backoff::DEFAULT, panicked));
             self.worker.counts.ended(&delivery, def.name, &transition);
             transition
         } else {

@@ -144,6 +144,10 @@ async fn retry_steps_now(store: &dyn Store, workflow: TaskId) -> Result<(), Stor
     while seen.len() < MAX_CHECKED_STEPS
         && let Some(workflow) = workflows.pop()
     {
+        // A workflow is retrying during the backoff of an inline step.
+        if store.get(&workflow).await?.is_some_and(|own| own.policy.workflow && own.status == Status::Retrying) {
+            store.act(ActionRequest::run_now(workflow.queue().clone(), vec![workflow.clone()])).await?;
+        }
         let steps = store.unfinished_steps(&workflow).await?.into_iter().map(|(_, id)| id);
         let budget = MAX_CHECKED_STEPS - seen.len();
         let steps: Vec<_> = steps.filter(|id| seen.insert(id.clone())).take(budget).collect();

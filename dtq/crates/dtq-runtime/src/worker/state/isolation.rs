@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 /// How long a suspect keeps the others waiting. The wait is limited, because a suspect may run for hours, or wait for
 /// another one.
-const PROBATION: Duration = Duration::from_secs(600);
+pub(crate) const PROBATION: Duration = Duration::from_secs(600);
 
 /// Tracks whether a worker may claim and start a suspect.
 #[derive(Debug, Default)]

@@ -19,6 +19,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const MIN_PAUSE: Duration = Duration::from_millis(10);
 /// How long an attempt starts inline steps without reading the history, and without checking for a paused queue.
 const MAX_UNCHECKED: Duration = Duration::from_secs(1);
+/// How long a workflow that has lost its place in the queue keeps its new one, at least.
+const MIN_SLOT_WAIT: Duration = Duration::from_secs(1);
+/// How often an inline step that may have crashed its worker checks whether another suspect still runs.
+const SUSPECT_PAUSE: Duration = Duration::from_secs(1);
+/// The store regards a retry as failing until it is suspended, so one with inline steps is suspended after this time.
+const MAX_RETRY_TIME: Duration = Duration::from_secs(60);
 
 impl Attempt<'_> {
     /// Stores the progress of an execution, and continues it for as long as inline steps run. Returns how the attempt
@@ -28,7 +34,8 @@ impl Attempt<'_> {
         mut execution: Box<Execution>,
         mut next: Next,
     ) -> Result<AttemptOutcome, Abort> {
-        let (mut is_permitted, mut checked_at) = (true, Instant::now());
+        let began = Instant::now();
+        let (mut is_permitted, mut checked_at) = (true, began);
         let yielded_for = execution.journal.yielded_for;
         loop {
             while let Some((command, reason)) = self.prepare_calls(&mut execution).await? {
@@ -36,7 +43,7 @@ impl Attempt<'_> {
                 // The workflow resumes at once, to continue with its cleanups.
                 next = Next::Wait { until: Some(execution.journal.now), waits_for: String::new() };
             }
-            let runs_inline = is_permitted && self.may_start_inline(&execution.journal);
+            let runs_inline = is_permitted && self.may_start_inline(&execution.journal, began);
             let mut calls = if runs_inline { self.inline.prepare(&mut execution).await? } else { Vec::new() };
             for call in &mut calls {
                 Client::current()?.complete_metadata(std::slice::from_mut(&mut call.task));
@@ -54,9 +61,8 @@ impl Attempt<'_> {
             // Only a read can fire such a timer, and that costs less than a suspension.
             let has_due_timer = journal.is_stale && timer.is_some_and(|timer| timer <= journal.now);
             if self.inline.is_idle() && !has_due_timer {
-                let to_front = yielded_for.is_some() && yielded_for == journal.yielded_for && !self.inline.has_begun;
-                let if_step_is_due = runs_inline.then_some(SuspensionKind::Yield { to_front });
-                let suspension = self.suspension(&execution, timer, waits_for, if_step_is_due);
+                let waits_again = yielded_for == journal.yielded_for && !self.inline.has_begun;
+                let suspension = self.suspension(&execution, timer, waits_for, runs_inline, waits_again);
                 self.runtime.put(execution);
                 return Ok(suspend(suspension));
             }
@@ -73,10 +79,11 @@ impl Attempt<'_> {
     }
 
     /// Returns false if further inline steps are left to the next attempt.
-    fn may_start_inline(&self, journal: &Journal) -> bool {
+    fn may_start_inline(&self, journal: &Journal, began: Instant) -> bool {
+        let is_long_retry = self.ctx.attempt() > 1 && began.elapsed() >= MAX_RETRY_TIME;
         // In a test, each step is followed by a replay, which finds code that is not deterministic.
-        let must_replay = self.runtime.is_check() && self.inline.has_begun && self.inline.is_idle();
-        !must_replay && !self.inline.host.is_stopping() && !self.is_past_step_deadline(journal)
+        let must_suspend = (self.runtime.is_check() || is_long_retry) && self.inline.has_begun && self.inline.is_idle();
+        !must_suspend && !self.inline.host.is_stopping() && !self.is_past_step_deadline(journal)
     }
 
     /// Returns true if the deadline for steps has passed since the history was read. The next attempt then decides.
@@ -158,22 +165,32 @@ impl Attempt<'_> {
         self.advance(AdvanceRequest { unless_cancelled: false, ..request }).await
     }
 
-    /// Returns how a workflow waits in the store. `if_step_is_due` is `None` if the attempt no longer tries to
-    /// start inline steps.
+    /// Returns how a workflow waits in the store. `runs_inline` is false if the attempt no longer tries to start inline
+    /// steps. `waits_again` is true if it has not changed [`Journal::yielded_for`].
     fn suspension(
         &self,
         execution: &Execution,
         timer: Option<Timestamp>,
         waits_for: String,
-        if_step_is_due: Option<SuspensionKind>,
+        runs_inline: bool,
+        waits_again: bool,
     ) -> Suspension {
         let journal @ &Journal { now, wakes, writes, .. } = &execution.journal;
-        let mut step_due = execution.waiting_inline().map(|(.., due)| due.max(journal.read_time())).min();
-        let kind = match if_step_is_due {
-            Some(kind) if step_due.take_if(|due| *due <= now).is_some() => kind,
-            _ => self.inline.backoff(execution),
+        let timer = timer.into_iter().chain(self.next_offer(journal)).min();
+        let step_due = execution.waiting_inline().map(|(.., due)| due.max(journal.read_time())).min();
+        let (kind, time) = if !runs_inline || step_due.is_none_or(|due| due > now) {
+            (self.inline.backoff(execution), timer.into_iter().chain(step_due).min())
+        } else if self.inline.awaits_other_suspect {
+            (SuspensionKind::Idle, timer.into_iter().chain([now.plus(SUSPECT_PAUSE)]).min())
+        } else if let Some((_, since)) = journal.yielded_for.filter(|_| waits_again) {
+            // Each resumption costs it its place in the queue. The pauses between them double, so it gets its turn.
+            let pause_ends = now.plus(now.since(since).max(MIN_SLOT_WAIT));
+            let next_event = if execution.awaits_store() { Some(now) } else { timer };
+            (SuspensionKind::Yield { wakes_on_entries: false }, next_event.map(|time| time.max(pause_ends)))
+        } else {
+            (SuspensionKind::Yield { wakes_on_entries: true }, timer)
         };
-        let times = [timer, step_due, journal.deadline(self.ctx.policy().timeout), self.next_offer(journal)];
-        Suspension { until: times.into_iter().flatten().min(), wakes, writes, waits_for, kind }
+        let until = time.into_iter().chain(journal.deadline(self.ctx.policy().timeout)).min();
+        Suspension { until, wakes, writes, waits_for, kind }
     }
 }

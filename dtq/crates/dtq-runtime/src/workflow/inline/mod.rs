@@ -46,6 +46,8 @@ pub(super) struct InlineSteps {
     pub(super) has_begun: bool,
     /// True if a step has failed in this attempt of the workflow.
     has_failed: bool,
+    /// True if the next step may have crashed its worker, and this worker runs another such task or step.
+    pub(super) awaits_other_suspect: bool,
 }
 
 /// An attempt of a step.
@@ -86,6 +88,7 @@ impl InlineSteps {
             slot: None,
             has_begun: false,
             has_failed: false,
+            awaits_other_suspect: false,
         }
     }
 
@@ -125,6 +128,7 @@ impl InlineSteps {
         let now = execution.journal.now;
         let mut calls = Vec::new();
         let mut events = Vec::new();
+        self.awaits_other_suspect = false;
         let due = Vec::from_iter(execution.waiting_inline().filter(|&(.., due)| due <= now));
         let is_endless = |key| execution.journal.inline_state(key).is_some_and(|earlier| earlier.starts >= MAX_STARTS);
         if let Some((_, NewTask { task, .. }, _)) = due.iter().find(|&&(key, ..)| is_endless(key)) {
@@ -149,13 +153,20 @@ impl InlineSteps {
                     slot => slot,
                 };
                 let Some(slot) = slot else {
-                    if self.is_idle() && execution.journal.yielded_for != Some(key) {
+                    if self.is_idle() && execution.journal.yielded_for.is_none_or(|(earlier, _)| earlier != key) {
                         events.push((key, InlineEvent::Yielded));
                     }
                     break;
                 };
+                let is_suspect = earlier.is_some_and(|earlier| is_suspect(earlier, task));
+                let isolation = if is_suspect { self.host.isolate() } else { None };
+                if is_suspect && isolation.is_none() {
+                    self.awaits_other_suspect = true;
+                    self.slot = Some(slot);
+                    continue;
+                }
                 let (attempt, task, token, ends) = (attempt.clone(), task.clone(), token.clone(), self.sender.clone());
-                calls.push(InlineCall { attempt, task, token, slot, ends });
+                calls.push(InlineCall { attempt, task, token, slot, isolation, ends });
                 events.push((key, InlineEvent::Started));
             }
             self.running.insert(step, Running { key, starts, attempt, token, is_cancelled: false });
@@ -278,6 +289,13 @@ fn step_id(workflow: &TaskId, (number, part): Key) -> TaskId {
 fn final_failure(earlier: &InlineState, NewTask { policy, .. }: &NewTask) -> Option<Failure> {
     let is_final = policy.is_last_attempt(earlier.used_attempts) || earlier.crashes >= policy.max_crashes;
     earlier.failures.last().filter(|_| is_final).map(|last| last.failure.clone())
+}
+
+/// Returns true if a step may have crashed its worker, by the rule for [tasks](dtq_core::types::Delivery::suspect).
+fn is_suspect(earlier: &InlineState, NewTask { policy, .. }: &NewTask) -> bool {
+    let losses = earlier.failures.iter().rev().take_while(|attempt| attempt.failure.kind == ErrorKind::WorkerLost);
+    let is_last_chance = policy.is_last_attempt(earlier.used_attempts + 1) || earlier.crashes + 1 >= policy.max_crashes;
+    losses.count() >= if is_last_chance { 1 } else { 2 }
 }
 
 fn event_of(transition: Transition, is_cancelled: bool, now: Timestamp) -> InlineEvent {
