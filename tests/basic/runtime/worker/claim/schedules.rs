@@ -331,6 +331,31 @@ async fn a_due_run_retries_the_steps_of_an_unfinished_workflow(w: &World) {
     worker.stop().await;
 }
 
+#[dtq::task(inline)]
+async fn chimes_inline(ctx: &dtq::Context, #[state] probe: &Probe) -> Result<(), dtq::TaskError> {
+    probe.note("tries");
+    if ctx.attempt() == 1 { Err(dtq::TaskError::retry_after(600 * MINUTE, "it is down")) } else { Ok(()) }
+}
+
+#[dtq::task]
+async fn chimes_in_one_attempt(flow: &dtq::Flow) -> Result<(), dtq::StepError> {
+    flow.run(chimes_inline::enqueue()).await
+}
+
+async fn a_due_run_retries_an_inline_step(w: &World) {
+    let fixture = between_runs(w);
+    let worker = fixture.worker().await;
+    let recurrence = Recurrence::every(MINUTE * 10).unwrap();
+    let schedule = NewSchedule::new("chimes", recurrence, &chimes_in_one_attempt::enqueue()).unwrap();
+    let id = add_schedule(&fixture, schedule.overlap(OverlapPolicy::Skip)).await;
+    comes_to(&fixture, &id, Duration::from_millis(5)).await;
+    eventually("the step waits for its retry", async || (w.stats().await.retrying == 1).then_some(())).await;
+    comes_to(&fixture, &id, Duration::from_millis(5)).await;
+    fixture.probe.wait_for("tries", 2).await;
+    assert_eq!(schedule_info(&fixture, &id).await.schedule.enqueued, 1);
+    worker.stop().await;
+}
+
 async fn all_missed_runs_start_even_if_they_need_several_transitions(w: &World) {
     let fixture = between_runs(w);
     let large = "x".repeat(dtq::store::BATCH_BYTES);
@@ -370,6 +395,7 @@ on_all_stores! {
     a_due_run_survives_edits_and_gets_the_new_arguments,
     all_missed_runs_start_even_if_they_need_several_transitions,
     a_due_run_retries_the_steps_of_an_unfinished_workflow,
+    a_due_run_retries_an_inline_step,
     a_schedule_cannot_skip_runs_that_all_count,
     an_interval_continues_after_the_clock_was_ahead,
     a_cron_run_is_not_repeated_after_the_clock_was_set_back,
