@@ -194,7 +194,7 @@ END $$;
 -- must be applied first. A `settlement` in the request ends the attempt after the write.
 --
 -- A write that concerns no other task comes without `locks`. The lock on its row in `workflows` is then enough, because
--- whoever appends to a running workflow's history or takes its lease away locks that too.
+-- every call that appends to a running workflow's history or takes its lease away locks that row too.
 CREATE FUNCTION advance(_queue queues, _request jsonb, _attachments bytea[]) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     _lease lease := jsonb_populate_record(NULL::lease, _request);

@@ -174,7 +174,7 @@ BEGIN
                    is_reclaimed, is_suspect, has_checkpoint,
                    concerns_others(has_key_or_order(idempotency_key, unique_key, ordering), is_step, is_shared),
                    CASE WHEN is_step THEN step_of_delivery(id) END AS step,
-                   -- A request may have a signal for it.
+                   -- The history could lack a signal from a request that is not applied yet.
                    CASE WHEN workflow AND _claim.has_requests_left IS NOT TRUE THEN short_history(id) END AS history,
                    to_millis(waiting_since) AS ready_at, to_millis(expires_at) AS expires_at,
                    max_attempts, max_crashes, timeout_ms, retention_ms, ttl_ms, dead_letter, workflow) AS delivery;

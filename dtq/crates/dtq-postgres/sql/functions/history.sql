@@ -49,7 +49,7 @@ BEGIN
     INTO _reply FROM (SELECT * FROM history WHERE task = _own.task AND position > _known ORDER BY position) AS entries;
 END $$;
 
--- Returns `Delivery::history`, or NULL if the history has many entries or a long one.
+-- Returns a `ShortHistory`, or NULL if the history has many entries or a long one.
 CREATE FUNCTION short_history(_workflow bigint) RETURNS json LANGUAGE plpgsql STABLE AS $$
 DECLARE
     _max_entries constant int := 24;

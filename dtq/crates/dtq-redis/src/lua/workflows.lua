@@ -100,7 +100,8 @@ function workflows.append_and_wake(q, id, entry)
   local task = { id = id, record = {} }
   tasks.attach(task, tasks.text(q, id))
   if task.record.suspended then
-    workflows.resume(q, tasks.find_unfinished(q, id))
+    task = tasks.find_unfinished(q, id)
+    if task then workflows.resume(q, task) end
   elseif task.defect then
     due.hasten(q, id) -- The next claim makes it a dead letter.
   end
