@@ -142,6 +142,8 @@ async fn tasks_without_a_worker() {
     let w = settled_in().await;
     w.enqueue_all(batch(1, || task("counted"))).await;
     w.enqueue_all(batch(1, || task("counted"))).await;
+    // An entry in the same millisecond as the previous one also reads the clock.
+    w.advance(Duration::from_millis(2));
     let (_, counts) = counted(&w, w.enqueue_all(batch(1, || task("counted")))).await;
     assert!(counts.called <= 4, "{counts:?}");
 }
