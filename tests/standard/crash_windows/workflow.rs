@@ -53,8 +53,10 @@ pub(super) async fn a_settled_step_with_a_lost_reply(w: &World) {
 }
 
 pub(super) async fn after_the_workflow_has_returned_before_the_settle(w: &World) {
-    // Each step takes one suspension, and the next settlement ends the workflow.
-    killed(w, &format!("settle.before:{}", STEPS + 1), "elsewhere").await;
+    // Each step takes one suspension, and the next settlement ends the workflow. On Postgres, the suspensions come with
+    // the writes.
+    let suspensions = if w.is_postgres() { 0 } else { STEPS };
+    killed(w, &format!("settle.before:{}", suspensions + 1), "elsewhere").await;
 }
 
 pub(super) async fn a_later_step_with_a_lost_reply(w: &World) {
