@@ -490,12 +490,14 @@ impl<'a> Saga<'a> {
     /// Returns true if a step has never run, and its first claim came after a timeout of its workflows.
     fn is_stopped_by_deadline(&self, step: &TaskEntry) -> bool {
         let Some(start) = step.first(EventKind::Started) else { return false };
-        // After a restart, the same call has another task.
-        let is_own = |run: &Tick| !self.was_requeued(start.seen..*run);
+        // An operator may have made the same call run later, by a requeue of the step or of its workflow.
+        let requeue = step.first(EventKind::Requeued);
+        let is_own =
+            |run: &Tick| requeue.is_none_or(|requeue| *run < requeue.seen) && !self.was_requeued(start.seen..*run);
         let has_run = step.label.as_ref().is_some_and(|label| {
             self.members_of(label).count() == 1 && self.ledger.calls[label].runs.iter().any(is_own)
         });
-        step.attempts.is_empty() && !has_run && may_have_timed_out(self.ledger, self.id, start.at)
+        !step.attempts.iter().any(is_own) && !has_run && may_have_timed_out(self.ledger, self.id, start.at)
     }
 
     fn may_doubt_pivot(&self, round: u8, end: &Event) -> bool {
