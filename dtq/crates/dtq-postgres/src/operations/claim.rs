@@ -137,8 +137,9 @@ impl PostgresStore {
         let now = Timestamp::from(now);
         let report = report.unwrap_or_default();
         let mut tasks = tasks.unwrap_or_default();
-        let history = |task: &mut StartedTask| Some((task.history.take()?, task.id.clone()));
-        let histories = tasks.iter_mut().filter_map(history).map(|(history, id)| (id, history.read_at(now))).collect();
+        // A test's clock is read when the call is sent, so the time of a claim can be older than its tasks.
+        let current = tasks.iter_mut().filter(|task| Timestamp::from(task.ready_at) <= now);
+        let histories = current.filter_map(|task| Some((task.id.clone(), task.history.take()?.read_at(now)))).collect();
         let deliver =
             |task: StartedTask| task.into_delivery(lease.unwrap_or_default(), payloads.take().unwrap_or_default(), now);
         let deliveries = tasks.into_iter().map(deliver).collect();
