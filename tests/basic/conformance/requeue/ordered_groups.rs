@@ -1,8 +1,10 @@
 //! The position of a requeued task in its ordered group.
 
+use std::time::Duration;
+
 use dtq::types::OnDeadLetter::{Hold, Release};
 use dtq::types::Status;
-use dtq_tests::{World, on_all_stores};
+use dtq_tests::{World, on_all_stores, task};
 
 use crate::groups::ordered_groups::{assert_none_starts, enqueue, only};
 
@@ -36,7 +38,22 @@ async fn a_dead_letter_holds_its_group_and_is_requeued_at_the_front(w: &World) {
     }
 }
 
+async fn a_requeued_task_waits_for_its_turn_beyond_its_former_time_to_live(w: &World) {
+    let [first] = enqueue(w, Hold).await;
+    let second = w.enqueue(task("hook").ordered("7", Hold).ttl(Duration::from_secs(1))).await;
+    w.fail(&only(w, &first).await).await;
+    w.advance(Duration::from_secs(2));
+    assert_none_starts(w).await;
+    assert_eq!(w.status(&second).await, Status::Expired);
+
+    w.requeue(&second).await;
+    w.advance(Duration::from_secs(2));
+    assert_none_starts(w).await;
+    assert_eq!(w.status(&second).await, Status::Waiting);
+}
+
 on_all_stores! {
+    a_requeued_task_waits_for_its_turn_beyond_its_former_time_to_live,
     a_requeued_task_that_released_its_group_goes_to_the_end,
     a_dead_letter_holds_its_group_and_is_requeued_at_the_front,
 }

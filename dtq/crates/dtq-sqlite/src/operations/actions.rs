@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use dtq_core::build;
 use dtq_core::store::{ActionOutcome, ActionRequest, HistoryEntry, RequeueFrom, RequeueMode, Target, TaskAction};
-use dtq_core::types::{AuditAction, ErrorKind, EventKind, Failure, Status, Timestamp};
+use dtq_core::types::{AuditAction, ErrorKind, EventKind, Failure, Policy, Status, Timestamp};
 use rusqlite::{named_params, params};
 
 use super::cancellations;
@@ -306,6 +307,7 @@ pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]
             flags: head.flags.difference(cleared),
             requeued_at: txn.now,
             ttl_from: None,
+            policy: build!(Policy { ttl: None, ..head.policy }),
             ..head.clone()
         };
         txn.delay(&requeued, Status::Waiting, Timestamp::NEVER, None, OPEN)?;
