@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 
 use crate::database::Database;
 use crate::ledger::{Accepted, End, Entry, Event, Micros, Promise, SECOND, Window, now};
-use crate::plan::{Feature, Kind, Plan};
+use crate::plan::{Feature, Kind, Plan, Store};
 use crate::run::Run;
 use crate::workload::{Design, ROUND};
 
@@ -176,9 +176,11 @@ impl Evidence {
         serde_json::from_slice(self.record(id)?.result.as_deref()?).ok()
     }
 
-    /// Returns true if the operator may have deleted the records or the payloads of finished tasks.
+    /// Returns true if the operator may have deleted the records or the payloads of finished tasks. Workers do that too
+    /// while a Redis server is full.
     pub(super) fn may_be_pruned(&self) -> bool {
-        self.plan.has(Feature::OperatorActions)
+        let is_redis = !matches!(self.plan.store, Store::Sqlite | Store::Postgres);
+        self.plan.has(Feature::OperatorActions) || is_redis && self.plan.injects(Kind::FullServer)
     }
 
     /// Returns the status of a task, or `None` if the store has lost it.
