@@ -592,6 +592,7 @@ impl Generator {
         let setting = |this: &mut Self| -> Setting {
             one_of!(this, "setting":
                 3 => Slots(this.pick(&[1, 2])),
+                2 => OwnSlots(this.queue(), this.pick(&[1, 2])),
                 3 => NoCache,
                 1 => Weighted,
                 1 => OnlyQueue(this.queue()),

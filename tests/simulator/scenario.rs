@@ -297,7 +297,10 @@ parts! {
     pub(crate) enum Address { ById, ByKey, ByGroup }
 
     #[derive(Copy)]
-    pub(crate) enum Setting { Slots(usize), NoCache, Weighted, OnlyQueue(Queue), NoRelay, PruneEarly, FailUnknownTasks }
+    pub(crate) enum Setting {
+        Slots(usize), OwnSlots(Queue, usize), NoCache, Weighted, OnlyQueue(Queue), NoRelay, PruneEarly,
+        FailUnknownTasks,
+    }
 
     #[derive(Copy)]
     pub(crate) enum StoreCall {

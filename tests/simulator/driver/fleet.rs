@@ -1,5 +1,6 @@
 //! The worker processes of a run.
 
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,7 +62,11 @@ impl<'a> Fleet<'a> {
         let witnessed = Witnessed::default();
         let slots =
             settings.iter().rev().find_map(|one| if let Setting::Slots(slots) = one { Some(*slots) } else { None });
-        let mut app = self.run.app(version, exit.clone(), witnessed.clone(), slots.unwrap_or(usize::from(u16::MAX)));
+        let own_slots = BTreeMap::from_iter(settings.iter().filter_map(|one| {
+            if let Setting::OwnSlots(name, slots) = one { Some((queue(name.name()), *slots)) } else { None }
+        }));
+        let slots = slots.unwrap_or(usize::from(u16::MAX));
+        let mut app = self.run.app(version, exit.clone(), witnessed.clone(), slots, &own_slots);
         if !settings.contains(&Setting::NoRelay) {
             app.outbox(self.database.clone());
         }
@@ -77,6 +82,7 @@ impl<'a> Fleet<'a> {
         for setting in settings {
             config = match *setting {
                 Setting::Slots(slots) => config.concurrency(slots),
+                Setting::OwnSlots(..) => config.queue_slots(own_slots.clone()),
                 Setting::NoCache => config.workflow_cache(0),
                 Setting::Weighted => config.weighted_queues([(high.clone(), 3), (low.clone(), 1)]),
                 Setting::OnlyQueue(name) => config.queues([queue(name.name())]),

@@ -207,7 +207,7 @@ impl Driver<'_> {
     }
 
     async fn command_with(&self, arguments: &[&str]) -> Checked<Vec<serde_json::Value>> {
-        let mut app = self.run.app(self.version, CancellationToken::new(), Arc::default(), 0);
+        let mut app = self.run.app(self.version, CancellationToken::new(), Arc::default(), 0, &Default::default());
         app.outbox(self.database.with_latency(Duration::ZERO));
         let arguments = [arguments, &["--json"]].concat();
         let failed =

@@ -1,8 +1,10 @@
 //! The task functions that are not workflows. They do what the behaviour in their input says.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dtq::prelude::*;
+use dtq::types::QueueName;
 use dtq::types::{ErrorKind, Metadata};
 use dtq::{AttemptOutcome, HistoryEvent, HistoryEventKind, HistoryEventState, Next, Task};
 use tokio::sync::Semaphore;
@@ -37,6 +39,8 @@ pub(super) struct Process {
     pub(super) witnessed: Witnessed,
     /// Each inline step takes a permit while it runs.
     pub(super) free_slots: Arc<Semaphore>,
+    /// These replace them in some queues, where tasks take a permit too.
+    pub(super) own_slots: Arc<BTreeMap<QueueName, Semaphore>>,
 }
 
 /// Every call has the arguments of this task, under the definition of another one.
@@ -243,11 +247,16 @@ impl Process {
 
     /// The middleware of each worker. It records which task belongs to which call, and how attempts end.
     pub(super) async fn observe(self, ctx: Context, next: Next) -> AttemptOutcome {
-        if ctx.task() == inline_step::DEF.name {
-            let slot = self.free_slots.try_acquire();
-            if slot.is_err() {
-                self.run.ledger().report(Promise::LimitsHold, format!("{} runs without a slot", ctx.task_id()));
-            }
+        let is_inline = ctx.task() == inline_step::DEF.name;
+        let slots = match self.own_slots.get(ctx.task_id().queue()) {
+            Some(own) => Some(own).filter(|_| !ctx.policy().workflow),
+            None => Some(&*self.free_slots).filter(|_| is_inline),
+        };
+        let slot = slots.map(Semaphore::try_acquire);
+        if matches!(slot, Some(Err(_))) {
+            self.run.ledger().report(Promise::LimitsHold, format!("{} runs without a slot", ctx.task_id()));
+        }
+        if is_inline {
             return drop_if_asked(next.run().await);
         }
         let id = ctx.task_id();

@@ -10,10 +10,12 @@ pub(crate) mod names;
 mod workflow;
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use dtq::types::QueueName;
 use dtq::types::limits::{DeclaredQueueLimits, GroupLimits, Rate};
 use dtq::types::schedule::{MissedRunPolicy, OverlapPolicy};
 use dtq::types::{Backoff, OnDeadLetter, TaskId, UniqueMode};
@@ -138,6 +140,7 @@ impl Run {
         exit: CancellationToken,
         witnessed: Witnessed,
         slots: usize,
+        own_slots: &BTreeMap<QueueName, usize>,
     ) -> App {
         let mut app = App::new();
         if self.scenario.changes.contains(&Change::QueueInlineStepsIn(version)) {
@@ -165,6 +168,9 @@ impl Run {
             exit,
             witnessed,
             free_slots: Arc::new(Semaphore::new(slots)),
+            own_slots: Arc::new(
+                own_slots.iter().map(|(queue, slots)| (queue.clone(), Semaphore::new(*slots))).collect(),
+            ),
         };
         app.state(process.clone()).middleware(move |ctx, next| process.clone().observe(ctx, next));
         app

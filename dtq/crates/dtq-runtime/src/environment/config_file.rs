@@ -105,7 +105,9 @@ impl ConfigFile {
 /// Checks the name and the type of a setting.
 fn as_text(name: &str, value: &Value) -> Result<String, String> {
     if matches!(name, "queue" | "queues") && value.is_table() {
-        return Err("write the limits of a queue under `[queue-limits.NAME]`".to_owned());
+        return Err(
+            "write the limits of a queue under `[queue-limits.NAME]`, and its slots under `[queue-slots]`".to_owned()
+        );
     }
     let setting = SETTINGS.iter().find(|setting| setting.name == name);
     if setting.is_none() && !OF_PROCESS.contains(&name) {
@@ -115,7 +117,11 @@ fn as_text(name: &str, value: &Value) -> Result<String, String> {
     }
 
     let must_be = |expected: &str| format!("`{name}` must be {expected}");
-    if name == "keys" || setting.is_some_and(WorkerSetting::is_list) {
+    if name == "queue-slots" {
+        let slots = |(queue, slots): (&String, &Value)| Some(format!("{queue}={}", slots.as_integer()?));
+        let queues: Option<Vec<_>> = value.as_table().and_then(|table| table.iter().map(slots).collect());
+        queues.map(|queues| queues.join(",")).ok_or_else(|| must_be("a table such as `{ video = 2, mail = 50 }`"))
+    } else if name == "keys" || setting.is_some_and(WorkerSetting::is_list) {
         join_list(value).ok_or_else(|| must_be("an array of strings without commas"))
     } else if setting.is_some_and(WorkerSetting::is_integer) {
         value.as_integer().map(|number| number.to_string()).ok_or_else(|| must_be("an integer"))

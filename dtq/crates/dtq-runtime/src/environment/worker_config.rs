@@ -1,5 +1,6 @@
 //! The settings of a worker.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::num::NonZero;
 use std::time::Duration;
@@ -34,6 +35,7 @@ pub struct WorkerConfig {
     pub(crate) queues: Vec<(QueueName, u32)>,
     pub(crate) order: QueueOrder,
     pub(crate) concurrency: usize,
+    pub(crate) queue_slots: BTreeMap<QueueName, usize>,
     pub(crate) threads: usize,
     /// The value that [`WorkerConfig::lease()`] sets.
     pub lease: Duration,
@@ -83,6 +85,7 @@ impl Default for WorkerConfig {
             queues: Vec::new(),
             order: QueueOrder::Strict,
             concurrency: 64,
+            queue_slots: BTreeMap::new(),
             threads: std::thread::available_parallelism().map_or(1, NonZero::get),
             lease: Duration::from_secs(10),
             drain_timeout: Duration::from_secs(25),
@@ -128,9 +131,29 @@ impl WorkerConfig {
         self
     }
 
-    /// Sets the maximum number of tasks that run at once. It must be at least 1; the default is 64.
+    /// Sets the maximum number of tasks that run at once, apart from those of queues with [their own
+    /// slots](Self::queue_slots). It must be at least 1; the default is 64.
     pub fn concurrency(mut self, tasks: usize) -> Self {
         self.concurrency = tasks;
+        self
+    }
+
+    /// Gives these queues their own slots, at least 1 each. Such a queue runs up to that many tasks at once in this
+    /// worker, however busy the other queues are. The others share the slots of [`concurrency`](Self::concurrency).
+    /// All queues share the [`threads`](Self::threads) for plain functions.
+    ///
+    /// This does not change which [`queues`](Self::queues) the worker serves.
+    ///
+    /// # Examples
+    /// ```
+    /// use dtq::WorkerConfig;
+    /// use dtq::types::QueueName;
+    ///
+    /// let config = WorkerConfig::new().queue_slots([(QueueName::new("video")?, 2), (QueueName::new("mail")?, 50)]);
+    /// # Ok::<(), dtq::types::NameError>(())
+    /// ```
+    pub fn queue_slots(mut self, slots: impl IntoIterator<Item = (QueueName, usize)>) -> Self {
+        self.queue_slots = slots.into_iter().collect();
         self
     }
 
@@ -291,6 +314,9 @@ impl WorkerConfig {
 
         if self.concurrency == 0 {
             return Err("concurrency is 0: a worker must run at least 1 task at once".into());
+        }
+        if let Some((queue, _)) = self.queue_slots.iter().find(|(_, slots)| **slots == 0) {
+            return Err(format!("queue {queue:?} has 0 slots: give it at least 1, or leave it out of `queues`"));
         }
         if self.threads == 0 {
             return Err("threads is 0: a worker must run at least 1 plain function at once".into());

@@ -25,6 +25,7 @@ pub struct WorkerSetting {
 #[derive(Debug)]
 enum Setter {
     Queues,
+    QueueSlots,
     Count(fn(WorkerConfig, usize) -> WorkerConfig),
     Duration(fn(WorkerConfig, Duration) -> WorkerConfig),
     Size(fn(WorkerConfig, u64) -> WorkerConfig),
@@ -43,9 +44,15 @@ pub const SETTINGS: &[WorkerSetting] = &[
     },
     WorkerSetting {
         name: "concurrency",
-        help: "The maximum number of tasks that run at once",
+        help: "The maximum number of tasks that run at once, apart from those of queues with their own slots",
         default: "64",
         setter: Setter::Count(WorkerConfig::concurrency),
+    },
+    WorkerSetting {
+        name: "queue-slots",
+        help: "Gives queues their own slots, such as video=2,mail=50",
+        default: "all queues share the slots",
+        setter: Setter::QueueSlots,
     },
     WorkerSetting {
         name: "threads",
@@ -126,6 +133,9 @@ impl WorkerSetting {
     pub fn apply(&self, config: WorkerConfig, text: &str) -> Result<WorkerConfig, String> {
         let config = match self.setter {
             Setter::Queues => queues(config, text)?,
+            Setter::QueueSlots => {
+                config.queue_slots(text.split_terminator(',').map(slots_of_queue).collect::<Result<Vec<_>, _>>()?)
+            }
             Setter::Count(set) => set(config, count(text)?),
             Setter::Duration(set) => set(config, duration(text)?),
             Setter::Size(set) => set(config, size(text)?),
@@ -137,7 +147,7 @@ impl WorkerSetting {
 
     /// Returns true if the value is a list, separated by commas.
     pub const fn is_list(&self) -> bool {
-        matches!(self.setter, Setter::Queues)
+        matches!(self.setter, Setter::Queues | Setter::QueueSlots)
     }
 
     pub(super) const fn is_integer(&self) -> bool {
@@ -148,6 +158,7 @@ impl WorkerSetting {
     pub const fn value_name(&self) -> &'static str {
         match self.setter {
             Setter::Queues => "NAME,...",
+            Setter::QueueSlots => "NAME=N,...",
             Setter::Count(_) => "N",
             Setter::Duration(_) => "DURATION",
             Setter::Size(_) | Setter::Memory(_) => "SIZE",
@@ -167,6 +178,12 @@ pub fn size(text: &str) -> Result<u64, String> {
 
 fn count(text: &str) -> Result<usize, String> {
     text.trim().parse().map_err(|_| format!("{text:?} is not a whole number such as 8"))
+}
+
+fn slots_of_queue(text: &str) -> Result<(QueueName, usize), String> {
+    let (name, slots) =
+        text.split_once('=').ok_or_else(|| format!("{text:?} is not a queue with its slots, such as video=2"))?;
+    Ok((QueueName::new(name.trim()).map_err(|error| format!("{text:?}: {error}"))?, count(slots)?))
 }
 
 fn queues(config: WorkerConfig, list: &str) -> Result<WorkerConfig, String> {

@@ -1,5 +1,6 @@
 //! Starts and stops a worker.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -26,7 +27,7 @@ use super::idle::IdleCheck;
 use super::leases::renewal;
 use super::services::Service;
 use super::state::WorkerState;
-use super::state::capacity::Capacity;
+use super::state::slots::{SlotPools, Slots};
 use super::subscriptions::{self, Subscriptions};
 use crate::client::{Client, RuntimeUser};
 use crate::context::shared_state::States;
@@ -104,6 +105,7 @@ impl Worker {
         config.check().map_err(WorkerError::Config)?;
         registry.check_configured_names()?;
         let subscriptions = Subscriptions::new(subscribers, &states, &client, &config)?;
+        keep_used_slots(&mut config, &registry, !subscriptions.is_empty()).map_err(WorkerError::Config)?;
         Ok(Self { client, registry, subscriptions, outboxes, services, states, config })
     }
 
@@ -140,7 +142,7 @@ impl Worker {
             .map_err(WorkerError::Thread)?;
         tracing::info!(worker = %worker.id, store = worker.store().location().address.as_str(),
             tasks = worker.registry.names(MAX_LOGGED_NAMES),
-            queues = worker.config.queue_list(), concurrency = worker.config.concurrency,
+            queues = worker.config.queue_list(), concurrency = worker.slots.sum(Slots::count),
             threads = worker.config.threads, lease = %humantime::format_duration(worker.config.lease),
             "worker started");
         RunningWorker::launch(worker, &self.subscriptions, self.outboxes, self.services).map_err(WorkerError::Thread)
@@ -181,6 +183,22 @@ impl Worker {
     }
 }
 
+/// Removes the slots that nothing would use, so that the worker does not report them as free. Workers with different
+/// queues can share a setting, so only a queue that the program does not know is an error.
+fn keep_used_slots(config: &mut WorkerConfig, registry: &Registry, has_subscribers: bool) -> Result<(), String> {
+    let served = config.queue_names();
+    let known = BTreeSet::from_iter(registry.queues().into_iter().chain(served.clone()));
+    if let Some(unknown) = config.queue_slots.keys().find(|queue| !known.contains(*queue)) {
+        let hint = suggest::hint(unknown.as_str(), &Vec::from_iter(known.iter().map(QueueName::as_str)));
+        return Err(format!("queue {unknown:?} has slots, but no task names it, and it is not in `queues`: {hint}"));
+    }
+    config.queue_slots.retain(|queue, _| served.contains(queue));
+    if !has_subscribers && !served.is_empty() && served.iter().all(|queue| config.queue_slots.contains_key(queue)) {
+        config.concurrency = 0;
+    }
+    Ok(())
+}
+
 /// The result of [`RunningWorker::stop`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -218,8 +236,14 @@ pub struct Observed {
     pub liveness: Liveness,
     pub counts: Arc<super::health::counts::AttemptMetrics>,
     pub subscribers: Vec<Arc<std::sync::Mutex<SubscriberStats>>>,
-    pub slots: Arc<super::state::slots::Slots>,
-    pub concurrency: usize,
+    slots: Arc<SlotPools>,
+}
+
+impl Observed {
+    /// Returns the number of slots, and how many of them are in use.
+    pub fn slots(&self) -> (usize, usize) {
+        (self.slots.sum(Slots::count), self.slots.sum(Slots::taken))
+    }
 }
 
 /// How long the last settlements may take after the drain, so that an unreachable store does not delay the
@@ -247,16 +271,13 @@ impl RunningWorker {
         // leases of tasks that no longer run.
         let ends_renewal = worker.leaving.clone().drop_guard();
 
-        // The capacity counts the free slots, so it is created before a subscriber can take one. It allows two finished
-        // tasks for each slot: one whose settlement is in flight, and one that is queued behind it.
-        let capacity = Capacity::new(worker.slots.free.clone(), worker.config.concurrency.saturating_mul(2));
         let running_subscriptions = subscriptions.launch(&worker, &monitor)?;
 
         let (finished, when_finished) = mpsc::unbounded_channel();
         let max_batch_wait = Duration::MAX;
         let executor = Executor::new(worker.clone(), finished, max_batch_wait);
         let subscribers_share_slots = !subscriptions.is_empty();
-        let claim_loops = ClaimLoop::all(&executor, &monitor, capacity.shared(subscribers_share_slots));
+        let claim_loops = ClaimLoop::all(&executor, &monitor, subscribers_share_slots);
         let idle = IdleCheck {
             worker: worker.clone(),
             claim_loops: claim_loops.iter().map(|claim_loop| claim_loop.idle.clone()).collect(),
@@ -272,7 +293,10 @@ impl RunningWorker {
 
         let watching = worker.clone();
         worker.tracker.spawn(in_process(boxed(async move {
-            let watch = join(watching.slots.watch(monitor, &watching.liveness), watching.liveness.watch_runtime());
+            let monitors = Vec::from_iter(watching.slots.all().skip(1).map(|_| monitor.for_another_loop()));
+            let pools = watching.slots.all().zip(monitors.into_iter().chain([monitor]));
+            let pools = join_boxed(pools.map(|(slots, monitor)| slots.watch(monitor, &watching.liveness)));
+            let watch = join(pools, watching.liveness.watch_runtime());
             watching.stopping.run_until_cancelled(watch).await;
         })));
 
@@ -419,7 +443,6 @@ impl RunningWorker {
             subscribers: self.running_subscriptions.counters(),
             counts,
             slots,
-            concurrency: self.worker.config.concurrency,
         }
     }
 }

@@ -74,13 +74,13 @@ pub(crate) struct Claimed {
 impl ManualWorker {
     /// Creates a worker. Returns an error if the operating system cannot start its threads.
     pub(crate) fn new(client: Client, registry: Registry, states: States, config: WorkerConfig) -> io::Result<Self> {
-        let worker = WorkerState::new(client, registry, states, config, Host::Check)?;
+        let worker = WorkerState::new(client, registry, states, config.queue_slots([]), Host::Check)?;
         let (sender, finished) = mpsc::unbounded_channel();
         let reporting = worker.clone();
         let reporter =
             tokio::spawn(in_process(boxed(async move { reports::run(&reporting, reporting.store()).await })));
         // The caller settles explicitly, so a finished task keeps its capacity until then.
-        let capacity = Capacity::new(worker.slots.free.clone(), 0);
+        let capacity = Capacity::new(worker.slots.shared.free.clone(), worker.slots.shared.count(), 0);
         // Batches do not wait, so each has the tasks that were claimed together.
         let mut executor = Executor::new(worker, sender, Duration::ZERO);
         executor.inline_attempts = Some(Arc::default());

@@ -44,6 +44,68 @@ async fn no_more_run_at_once_than_the_worker_may(w: &World) {
     worker.stop().await;
 }
 
+#[dtq::task(inline)]
+async fn holds_a_slot_inline(#[state] probe: &Probe) {
+    probe.inside(probe.gate()).await;
+}
+
+#[dtq::task]
+async fn wants_three_slots(flow: &dtq::Flow) -> Result<(), dtq::TaskError> {
+    let step = || flow.run(holds_a_slot_inline::enqueue());
+    tokio::try_join!(step(), step(), step())?;
+    Ok(())
+}
+
+async fn a_queue_with_its_own_slots_neither_exceeds_them_nor_blocks_others(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let config = one_slot().queues(["video", "default"].map(queue)).queue_slots([(queue("video"), 2)]);
+    let worker = fixture.worker_with(config).await;
+    let has_inside =
+        async |count| eventually("they run", || async { (fixture.probe.now_inside() == count).then_some(()) }).await;
+    let other_runs = async || says::enqueue("other".into()).on(&fixture.client).await.unwrap().result(TIMEOUT).await;
+    let handles = holds_a_slot::enqueue_many([(); 3]).queue("video").on(&fixture.client).await.unwrap();
+    has_inside(2).await;
+    other_runs().await.unwrap();
+    assert_eq!(fixture.client.queue("video").stats().await.unwrap().queued, 1);
+    fixture.probe.open(3);
+    for handle in &handles {
+        handle.result(TIMEOUT).await.unwrap();
+    }
+
+    let workflow = wants_three_slots::enqueue().queue("video").on(&fixture.client).await.unwrap();
+    has_inside(2).await;
+    other_runs().await.unwrap();
+    fixture.probe.open(3);
+    workflow.result(TIMEOUT).await.unwrap();
+    assert_eq!(fixture.probe.most_inside(), 2);
+
+    // The queue also has its slots while the shared one is busy.
+    holds_a_slot::enqueue().on(&fixture.client).await.unwrap();
+    has_inside(1).await;
+    says::enqueue("own".into()).queue("video").on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap();
+    assert_eq!(fixture.client.workers().await.unwrap()[0].concurrency, 3);
+    fixture.probe.open(1);
+    worker.stop().await;
+}
+
+#[tokio::test]
+async fn slots_must_be_for_a_known_queue() {
+    let w = &World::sqlite().await;
+    let fixture = WorkerFixture::new(w);
+    let config = |name, slots| one_slot().queues([queue("video")]).queue_slots([(queue(name), slots)]);
+    for (config, expected) in [(config("vidoe", 2), "did you mean `video`"), (config("video", 0), "at least 1")] {
+        let error = Worker::new(fixture.client.clone(), fixture.app(), config).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+    // A worker reports only the slots that it can use.
+    for (name, slots) in [("default", 1), ("video", 2)] {
+        let worker = fixture.worker_with(config(name, 2)).await;
+        let listed = eventually("it is listed", || async { fixture.client.workers().await.unwrap().pop() }).await;
+        assert_eq!(listed.concurrency, slots);
+        worker.stop().await;
+    }
+}
+
 async fn queues_are_read_in_strict_order(w: &World) {
     let fixture = WorkerFixture::new(w);
     for name in ["low", "high", "middle"] {
@@ -108,6 +170,7 @@ async fn an_idle_worker_wakes_for_a_new_task_without_polling(w: &World) {
 
 on_all_stores! {
     no_more_run_at_once_than_the_worker_may,
+    a_queue_with_its_own_slots_neither_exceeds_them_nor_blocks_others,
     queues_are_read_in_strict_order,
     weighted_queues_share_and_none_starves,
     no_queue_starves_by_default,

@@ -24,8 +24,9 @@ pub(in crate::web) async fn get(State(site): SiteState) -> Response {
         metrics
             .gauge("dtq_worker_ready", "Whether the worker is ready.")
             .value(&[], u8::from(worker.readiness.is_ready()));
-        metrics.gauge("dtq_worker_slots", "How many tasks the worker can run at once.").value(&[], worker.concurrency);
-        metrics.gauge("dtq_worker_busy_slots", "How many slots are in use.").value(&[], worker.slots.taken());
+        let (slots, busy) = worker.slots();
+        metrics.gauge("dtq_worker_slots", "How many tasks the worker can run at once.").value(&[], slots);
+        metrics.gauge("dtq_worker_busy_slots", "How many slots are in use.").value(&[], busy);
         attempts(&mut metrics, &worker.counts.all(), &worker.registry, &mut lock(&site.labels));
         messages(&mut metrics, worker);
     }

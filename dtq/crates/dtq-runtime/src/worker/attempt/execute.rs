@@ -48,7 +48,7 @@ use crate::worker::health::outage::format_millis;
 use crate::worker::state::WorkerState;
 use crate::worker::state::capacity::{Permits, UnsettledPermit};
 use crate::worker::state::isolation::IsolationGuard;
-use crate::worker::state::slots::Slot;
+use crate::worker::state::slots::{Slot, Slots};
 use crate::workflow::attempt::cancel_all_steps;
 use crate::workflow::deadline::{self, DeadlineChecker, Decision};
 
@@ -91,7 +91,7 @@ impl Executor {
         finished: mpsc::UnboundedSender<Finished>,
         max_batch_wait: Duration,
     ) -> Self {
-        let batches = Arc::new(Batches::new(worker.config.concurrency, max_batch_wait));
+        let batches = Arc::new(Batches::new(worker.slots.sum(Slots::count), max_batch_wait));
         Self { worker, finished, batches, deadlines: Arc::default(), inline_attempts: None }
     }
 
@@ -184,7 +184,14 @@ impl Executor {
                 let host = Arc::new(WorkflowHost::new(this.clone(), delivery.clone(), history, running));
                 (Some(Role::Workflow(host.clone())), Some(host))
             } else {
-                (this.worker.slots.occupy(running, is_blocking, functions).map(Role::Task), None)
+                (
+                    this.worker
+                        .slots
+                        .of(delivery.lease.task_id.queue())
+                        .occupy(running, is_blocking, functions)
+                        .map(Role::Task),
+                    None,
+                )
             };
             let attempt = panics::catch(this.attempt(&delivery, token, role)).await;
             // Code outside of the handler can panic too, and the lease must still be settled. That uses the default
@@ -309,8 +316,8 @@ impl Executor {
         let Some(registration) = members.first().and_then(|member| worker.registry.get(&member.delivery.task)) else {
             return;
         };
-        let Some(Some(slot)) =
-            worker.stopping.run_until_cancelled(worker.slots.acquire(registration.def.blocking)).await
+        let slots = worker.slots.of(members[0].delivery.lease.task_id.queue());
+        let Some(Some(slot)) = worker.stopping.run_until_cancelled(slots.acquire(registration.def.blocking)).await
         else {
             return self.release_all(members);
         };
@@ -402,7 +409,8 @@ impl Executor {
         let ctx = self.context(delivery, registration, token.clone(), checkpoint, inline);
         // Fires when a plain function has returned, which can be long after its attempt has ended.
         let returned = if registration.def.blocking { Some(CancellationToken::new()) } else { None };
-        let thread = worker.slots.threads.thread(returned.as_ref());
+        let slots = worker.slots.of(delivery.lease.task_id.queue());
+        let thread = slots.threads.thread(returned.as_ref());
         let payloads = rest_of_batch.iter().map(|member| member.delivery.payload.clone()).collect();
         let call =
             ExecutionCall { ctx: ctx.clone(), payload: delivery.payload.clone(), others: payloads, thread, host };
@@ -466,13 +474,7 @@ impl Executor {
         // The slot is free from here on, unless a plain function has not returned.
         if let Some((slot, returned)) = slot.zip(returned.filter(|returned| !returned.is_cancelled())) {
             let id = lease.task_id.to_string();
-            worker.slots.keep_while_hanging(
-                slot,
-                returned.clone(),
-                delivery.task.clone(),
-                id,
-                delivery.metadata.clone(),
-            );
+            slots.keep_while_hanging(slot, returned.clone(), delivery.task.clone(), id, delivery.metadata.clone());
             let mut ids = vec![&lease.task_id];
             ids.extend(rest_of_batch.iter().map(|member| &member.delivery.lease.task_id));
             boxed(self.wait_if_exclusive(&ids, &registration.def, &returned)).await;

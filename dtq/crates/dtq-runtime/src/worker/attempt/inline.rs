@@ -56,7 +56,10 @@ impl WorkflowHost {
         running: RunningPermit,
     ) -> Self {
         Self {
-            is_resumption: !Arc::ptr_eq(running.semaphore(), &executor.worker.slots.free),
+            is_resumption: !Arc::ptr_eq(
+                running.semaphore(),
+                &executor.worker.slots.of(delivery.lease.task_id.queue()).free,
+            ),
             running: Mutex::new(Some(running)),
             history: Mutex::new(history),
             leaves_no_steps: AtomicBool::new(false),
@@ -86,7 +89,7 @@ impl InlineHost for WorkflowHost {
 
     fn acquire_slot(&self) -> BoxFuture<'_, Option<InlineSlot>> {
         Box::pin(async {
-            let slots = &self.executor.worker.slots;
+            let slots = self.executor.worker.slots.of(self.delivery.lease.task_id.queue());
             if self.is_resumption {
                 return None;
             } else if let Some(own) = lock(&self.running).take() {

@@ -58,32 +58,39 @@ const RECENTLY_BLOCKED: Duration = Duration::from_millis(500);
 const HEAD_START: Duration = Duration::from_millis(50);
 
 impl ClaimLoop {
-    /// Creates the claim loops of a worker: one for the queues that have only plain functions, and one for the others.
-    /// The first claims only when a thread is free, so that the store need not skip any task. A worker with workflows
-    /// has a third loop for their resumptions, which must not wait for a slot.
-    pub(crate) fn all(executor: &Executor, monitor: &LoopMonitor, capacity: Capacity) -> Vec<Self> {
-        let WorkerState { config, registry, .. } = &*executor.worker;
+    /// Creates the claim loops of a worker. Each pool of slots has one for the queues that have only plain functions, and
+    /// one for the others. The first claims only when a thread is free, so that the store need not skip any task. A
+    /// worker with workflows has another loop for their resumptions, which must not wait for a slot.
+    pub(crate) fn all(executor: &Executor, monitor: &LoopMonitor, has_subscribers: bool) -> Vec<Self> {
+        let WorkerState { config, registry, slots: pools, .. } = &*executor.worker;
         let queues = || config.queues.iter().map(|(name, weight)| Queue::new(name.clone(), *weight, registry));
-        let (functions, others): (Vec<_>, Vec<_>) =
-            queues().partition(|queue| registry.has_only_functions(queue.name.as_str()));
-        let for_functions = capacity.for_functions(executor.worker.slots.functions.clone());
-
+        let threads = &pools.shared.functions;
         let claim_loop = |kind: ClaimKind, queues: Vec<Queue>, capacity: Capacity| Self {
             kind,
             executor: executor.clone(),
             observer: CallObserver::new(monitor, &executor.worker.liveness),
             capacity,
-            functions: Functions::new(kind, registry, executor.worker.slots.functions.clone()),
+            functions: Functions::new(kind, registry, threads.clone()),
             queues,
             run_state: RunState::default(),
             idle: Arc::default(),
         };
         let mut loops = Vec::new();
-        if !functions.is_empty() {
-            loops.push(claim_loop(ClaimKind::Tasks, functions, for_functions));
-        }
-        if !others.is_empty() {
-            loops.push(claim_loop(ClaimKind::Tasks, others, capacity));
+        for slots in pools.all() {
+            // It allows two finished tasks for each slot: one whose settlement is in flight, and one that is queued
+            // behind it.
+            let capacity = Capacity::new(slots.free.clone(), slots.count(), slots.count().saturating_mul(2));
+            let capacity = capacity.shared(has_subscribers && Arc::ptr_eq(slots, &pools.shared));
+            let (functions, others): (Vec<_>, Vec<_>) = queues()
+                .filter(|queue| Arc::ptr_eq(slots, pools.of(&queue.name)))
+                .partition(|queue| registry.has_only_functions(queue.name.as_str()));
+            if !functions.is_empty() {
+                let capacity = capacity.for_functions(threads.clone(), config.threads);
+                loops.push(claim_loop(ClaimKind::Tasks, functions, capacity));
+            }
+            if !others.is_empty() {
+                loops.push(claim_loop(ClaimKind::Tasks, others, capacity));
+            }
         }
         if registry.has_workflows() && !config.queues.is_empty() {
             loops.push(claim_loop(ClaimKind::Resumptions, queues().collect(), Capacity::for_resumptions()));

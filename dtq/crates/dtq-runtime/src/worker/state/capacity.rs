@@ -14,7 +14,7 @@ use std::time::Duration;
 use dtq_core::store::BATCH;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The permits that a claim loop can use. The claim loops of a worker share them, except the one for resumptions.
+/// The permits that a claim loop can use. The claim loops of one pool of slots share them.
 #[derive(Debug, Clone)]
 pub(crate) struct Capacity {
     running: Arc<Semaphore>,
@@ -45,9 +45,8 @@ pub(crate) type UnsettledPermit = OwnedSemaphorePermit;
 pub(crate) type FunctionPermit = OwnedSemaphorePermit;
 
 impl Capacity {
-    /// Creates the capacity for a task in each of the free `slots`, and for `finished` tasks that are not settled.
-    pub(crate) fn new(slots: Arc<Semaphore>, finished: usize) -> Self {
-        let size = slots.available_permits();
+    /// Creates the capacity for a task in each of `size` slots, and for `finished` tasks that are not settled.
+    pub(crate) fn new(slots: Arc<Semaphore>, size: usize, finished: usize) -> Self {
         let unsettled = size.saturating_add(finished).min(Semaphore::MAX_PERMITS);
         Self { running: slots, unsettled: Arc::new(Semaphore::new(unsettled)), functions: None, is_shared: false, size }
     }
@@ -55,7 +54,7 @@ impl Capacity {
     /// Creates the capacity for the resumptions of workflows, which use no slots.
     pub(crate) fn for_resumptions() -> Self {
         const MAX_RESUMPTIONS: usize = 64;
-        Self::new(Arc::new(Semaphore::new(MAX_RESUMPTIONS)), MAX_RESUMPTIONS)
+        Self::new(Arc::new(Semaphore::new(MAX_RESUMPTIONS)), MAX_RESUMPTIONS, MAX_RESUMPTIONS)
     }
 
     /// Sets whether subscribers use the same slots and threads. A claim then reserves only half of the free ones, so
@@ -65,8 +64,8 @@ impl Capacity {
     }
 
     /// Returns the capacity for tasks that are plain functions: each one also takes a permit of `functions`.
-    pub(crate) fn for_functions(&self, functions: Arc<Semaphore>) -> Self {
-        Self { size: self.size.min(functions.available_permits()), functions: Some(functions), ..self.clone() }
+    pub(crate) fn for_functions(&self, functions: Arc<Semaphore>, threads: usize) -> Self {
+        Self { size: self.size.min(threads), functions: Some(functions), ..self.clone() }
     }
 
     /// Returns the sizes of claims while the queues are long: from a quarter to half of the slots, and at most
@@ -205,7 +204,7 @@ mod tests {
     use super::*;
 
     fn capacity(slots: usize, finished: usize) -> Capacity {
-        Capacity::new(Arc::new(Semaphore::new(slots)), finished)
+        Capacity::new(Arc::new(Semaphore::new(slots)), slots, finished)
     }
 
     #[test]
@@ -220,7 +219,7 @@ mod tests {
             [1, 64, 10_000].map(|slots| capacity(slots, 0).overlapping_claims()),
             [8..=16, 16..=32, BATCH..=BATCH]
         );
-        assert_eq!(capacity(512, 0).for_functions(Arc::new(Semaphore::new(40))).overlapping_claims(), 10..=20);
+        assert_eq!(capacity(512, 0).for_functions(Arc::new(Semaphore::new(40)), 40).overlapping_claims(), 10..=20);
         assert_eq!(capacity(64, 0).shared(true).overlapping_claims(), BATCH..=BATCH);
     }
 
@@ -244,7 +243,7 @@ mod tests {
     #[tokio::test]
     async fn a_loop_that_waits_gets_a_permit_although_another_takes_all_free_ones() {
         let capacity = capacity(2, 2);
-        let functions = capacity.for_functions(Arc::new(Semaphore::new(1)));
+        let functions = capacity.for_functions(Arc::new(Semaphore::new(1)), 1);
         let all = capacity.try_acquire(2).unwrap();
         let mut pending = Box::pin(functions.acquire(1, 2));
         assert!((&mut pending).now_or_never().is_none());

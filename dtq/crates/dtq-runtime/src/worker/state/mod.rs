@@ -25,7 +25,7 @@ use self::isolation::Isolation;
 use self::leases::OwnedLeases;
 use self::manifest::Manifest;
 use self::postponements::Postponements;
-use self::slots::Slots;
+use self::slots::{SlotPools, Slots};
 use self::unknown_tasks::UnknownTasks;
 use super::health::contact::StoreContact;
 use super::health::counts::AttemptMetrics;
@@ -55,7 +55,7 @@ pub(crate) struct WorkerState {
     pub(crate) isolation: Isolation,
     /// The attempts that wait for a key of `ctx.once` or a permit for a batch, which another lease owns.
     pub(crate) key_waiters: TaskTracker,
-    pub(crate) slots: Arc<Slots>,
+    pub(crate) slots: Arc<SlotPools>,
     pub(crate) pending_reports: Arc<PendingReports>,
     pub(crate) unknown_tasks: UnknownTasks,
     postponements: Postponements,
@@ -90,8 +90,8 @@ impl WorkerState {
         mut config: WorkerConfig,
         host: Host,
     ) -> io::Result<Arc<Self>> {
-        config.concurrency = config.concurrency.min(Semaphore::MAX_PERMITS);
-        config.threads = config.threads.min(config.concurrency);
+        let slots = config.queue_slots.values().fold(config.concurrency, |sum, slots| sum.saturating_add(*slots));
+        config.threads = config.threads.min(slots).min(Semaphore::MAX_PERMITS);
         if registry.has_workflows() {
             states.put(Runtime::new(config.workflow_cache, host)?.with_max_result(config.max_result));
         }
@@ -106,7 +106,7 @@ impl WorkerState {
             leases: OwnedLeases::default(),
             isolation: Isolation::default(),
             key_waiters: TaskTracker::new(),
-            slots: Slots::new(config.concurrency, config.threads)?,
+            slots: SlotPools::new(&config)?,
             pending_reports: Arc::default(),
             unknown_tasks,
             postponements: Postponements::default(),
@@ -138,11 +138,11 @@ impl WorkerState {
             id: self.id.clone(),
             queues: self.config.queue_names(),
             tasks: self.registry.all_names().take(WorkerInfo::MAX_TASKS).map(str::to_owned).collect(),
-            concurrency: count(self.config.concurrency),
-            running: count(self.slots.taken()),
+            concurrency: count(self.slots.sum(Slots::count)),
+            running: count(self.slots.sum(Slots::taken)),
             threads: count(self.config.threads),
-            busy_threads: count(self.slots.busy_threads()),
-            hanging: count(self.slots.hanging()),
+            busy_threads: count(self.slots.sum(Slots::busy_threads)),
+            hanging: count(self.slots.sum(Slots::hanging)),
             stalled: self.liveness.stalled().or_else(|| self.giving_way.failing_operation()).map(str::to_owned),
             version: self.config.version.clone(),
             longest_running: self.leases.longest(),

@@ -5,6 +5,7 @@
 //! keeps its slot until it returns, but another function may start in its place. A worker claims nothing while hanging
 //! functions use all slots.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,11 +13,12 @@ use std::time::Duration;
 
 use dtq_core::internal::boxed;
 use dtq_core::internal::simulation::in_process;
-use dtq_core::types::Metadata;
+use dtq_core::types::{Metadata, QueueName};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::environment::worker_config::WorkerConfig;
 use crate::handler::inline::InlineSlot;
 use crate::handler::threads::Threads;
 use crate::worker::health::liveness::Liveness;
@@ -26,8 +28,41 @@ use crate::worker::state::capacity::{FunctionPermit, RunningPermit};
 /// How long a function may continue after its attempt has ended, before the worker logs that it hangs.
 const HANG_THRESHOLD: Duration = Duration::from_secs(1);
 
+/// All slots of a worker.
 #[derive(Debug)]
-pub struct Slots {
+pub(crate) struct SlotPools {
+    /// For the subscribers, and for the queues without slots of their own.
+    pub(crate) shared: Arc<Slots>,
+    own: BTreeMap<QueueName, Arc<Slots>>,
+}
+
+impl SlotPools {
+    pub(crate) fn new(config: &WorkerConfig) -> io::Result<Arc<Self>> {
+        let functions = Arc::new(Semaphore::new(config.threads));
+        let slots = |count: usize| Slots::new(count.min(Semaphore::MAX_PERMITS), functions.clone());
+        let own = config.queue_slots.iter().map(|(queue, count)| Ok((queue.clone(), slots(*count)?)));
+        Ok(Arc::new(Self { own: own.collect::<io::Result<_>>()?, shared: slots(config.concurrency)? }))
+    }
+
+    /// Returns the slots in which the tasks of a queue run.
+    pub(crate) fn of(&self, queue: &QueueName) -> &Arc<Slots> {
+        self.own.get(queue).unwrap_or(&self.shared)
+    }
+
+    /// Returns the pools that have slots.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Arc<Slots>> {
+        self.own.values().chain([&self.shared]).filter(|slots| slots.count > 0)
+    }
+
+    /// Adds up a number, such as [`Slots::taken`], over all pools.
+    pub(crate) fn sum(&self, number: fn(&Slots) -> usize) -> usize {
+        self.all().map(|slots| number(slots)).fold(0, usize::saturating_add)
+    }
+}
+
+/// Slots that the same queues share.
+#[derive(Debug)]
+pub(crate) struct Slots {
     count: usize,
     /// Permits for slots. A pending claim reserves those that its tasks may need.
     pub(crate) free: Arc<Semaphore>,
@@ -35,7 +70,7 @@ pub struct Slots {
     busy: AtomicUsize,
     /// How many of those handlers are plain functions.
     busy_threads: AtomicUsize,
-    /// Permits for plain functions.
+    /// Permits for plain functions, which all pools share.
     pub(crate) functions: Arc<Semaphore>,
     /// The number of slots that hanging functions use.
     hanging: watch::Sender<usize>,
@@ -81,21 +116,25 @@ impl Drop for Busy<'_> {
 }
 
 impl Slots {
-    /// Creates `count` slots, `functions` of which may run plain functions at the same time.
-    pub(crate) fn new(count: usize, functions: usize) -> io::Result<Arc<Self>> {
+    fn new(count: usize, functions: Arc<Semaphore>) -> io::Result<Arc<Self>> {
         Ok(Arc::new(Self {
             count,
             free: Arc::new(Semaphore::new(count)),
             busy: AtomicUsize::new(0),
             busy_threads: AtomicUsize::new(0),
-            functions: Arc::new(Semaphore::new(functions)),
+            functions,
             hanging: watch::Sender::new(0),
-            threads: Threads::new(count)?,
+            threads: Threads::new(count.max(1))?,
         }))
     }
 
+    /// Returns the number of slots.
+    pub(crate) fn count(&self) -> usize {
+        self.count
+    }
+
     /// Returns the number of used slots.
-    pub fn taken(&self) -> usize {
+    pub(crate) fn taken(&self) -> usize {
         (self.busy.load(Ordering::Relaxed) + self.hanging()).min(self.count)
     }
 

@@ -112,7 +112,7 @@ impl Subscription {
 
     async fn attempt(&self, message: &Message, ticket: Option<&Ticket>) -> Disposition {
         let token = message.token();
-        let slots = &self.worker.slots;
+        let slots = &self.worker.slots.shared;
         let slot = async {
             if let Some(ticket) = ticket {
                 ticket.wait().await;

@@ -57,7 +57,7 @@ impl Reader {
     /// server until then, where other workers can read them.
     async fn permits(&self, max: usize) -> Option<OwnedSemaphorePermit> {
         let mut permits = self.permits.clone().acquire_owned().await.ok()?;
-        let slots = self.subscription.worker.slots.wait_for_free().await;
+        let slots = self.subscription.worker.slots.shared.wait_for_free().await;
         let more = self.permits.available_permits().min(slots.saturating_sub(1)).min(max - 1);
         if let Ok(rest) = self.permits.clone().try_acquire_many_owned(u32::try_from(more).unwrap_or(0)) {
             permits.merge(rest);
