@@ -1,6 +1,7 @@
 //! Tasks in database transactions. The application's database is SQLite, unless `DTQ_TEST_DATABASE` is `postgres`.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
+mod both_databases;
 mod calls;
 mod crashes;
 mod deployment_check;

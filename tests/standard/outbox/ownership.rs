@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::outbox::{DatabaseProblem, Relay};
 use dtq::{App, Worker, WorkerError};
-use dtq_tests::{TIMEOUT, WorkerFixture, World, eventually, on_all_stores};
+use dtq_tests::{CapturedLog, ProgramFixture, TIMEOUT, WorkerFixture, World, eventually, on_all_stores};
 use tokio::time::{sleep, timeout};
 
 use crate::fixture::Fixture;
@@ -23,7 +23,7 @@ async fn let_a_check_time_out(w: &World) {
     sleep(Duration::from_secs(5)).await;
 }
 
-async fn another_store_gets_no_rows_until_it_takes_the_outbox_over(w: &World) {
+async fn a_new_store_gets_no_rows_until_it_adopts_the_outbox(w: &World) {
     let fixture = Fixture::new(w).await;
     fixture.commit(echo::enqueue("first".into(), 1)).await;
     fixture.relay().await;
@@ -36,11 +36,35 @@ async fn another_store_gets_no_rows_until_it_takes_the_outbox_over(w: &World) {
             let problem = refusal(&other).await;
             assert_eq!(fixture.db.due_rows().await, 1);
 
-            fixture.db.execute(problem.remedy.split('`').nth(1).unwrap()).await;
+            let command = Vec::from_iter(problem.remedy.split('`').nth(1).unwrap().split(' '));
+            let program = ProgramFixture::new(&other);
+            assert!(program.dtq(&command).err.contains("--yes"));
+            assert!(program.dtq(&["store", "adopt-outbox", "f00", "--yes"]).err.contains("not the id of a store"));
+            program.stdout(&[&command[..], &["--yes"]].concat());
             fixture.db.relayed().await;
         })
         .await;
     assert_eq!(other.client().queue("default").stats().await.unwrap().queued, 1);
+}
+
+async fn a_store_with_an_outbox_of_its_own_takes_another_over_only_by_hand(w: &World) {
+    let fixture = Fixture::new(w).await;
+    fixture.commit(echo::enqueue("first".into(), 1)).await;
+    fixture.relay().await;
+    fixture.commit(echo::enqueue("second".into(), 2)).await;
+
+    let other = World::sqlite().await;
+    other.store().identity(Some("its own")).await.unwrap();
+    let id = w.store().identity(None).await.unwrap().unwrap();
+    assert!(
+        ProgramFixture::new(&other).dtq(&["store", "adopt-outbox", &id, "--yes"]).err.contains("already has an id")
+    );
+    let take_over = async {
+        let problem = refusal(&other).await;
+        fixture.db.execute(problem.remedy.split('`').nth(1).unwrap()).await;
+        fixture.db.relayed().await;
+    };
+    Relay::new(fixture.db.pool.clone(), other.client()).run_until(take_over).await;
 
     // On a busy machine, a starting worker may leave the check to its relay.
     let refusal = eventually("a worker of the first store refuses to start", || async {
@@ -55,9 +79,11 @@ async fn another_store_gets_no_rows_until_it_takes_the_outbox_over(w: &World) {
 async fn a_store_that_has_lost_its_data_keeps_its_outbox() {
     let w = World::redis().await;
     let fixture = Fixture::new(&w).await;
+    let logs = CapturedLog::start();
     for number in 0..2 {
         fixture.commit(echo::enqueue(String::new(), number)).await;
         fixture.relay().await;
+        assert_eq!(logs.lines("the store has lost its data").len(), number as usize);
         assert_eq!(fixture.records::<echo>().await.len(), 1);
         w.server().command::<()>(&["FLUSHALL"]);
     }
@@ -128,6 +154,7 @@ async fn a_worker_does_not_wait_for_an_outbox_that_another_store_has_taken(w: &W
 }
 
 on_all_stores! {
-    another_store_gets_no_rows_until_it_takes_the_outbox_over,
+    a_new_store_gets_no_rows_until_it_adopts_the_outbox,
+    a_store_with_an_outbox_of_its_own_takes_another_over_only_by_hand,
     a_worker_does_not_wait_for_an_outbox_that_another_store_has_taken,
 }

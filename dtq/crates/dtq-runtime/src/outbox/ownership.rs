@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dtq_core::build;
 use dtq_core::internal::ids::unique_id;
-use dtq_core::store::Store;
+use dtq_core::store::{self, Store};
 use dtq_core::types::{DatabaseError, DatabaseProblem};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -84,8 +84,7 @@ async fn check(outbox: &Outbox, store: &dyn Store, own_id: Option<&str>) -> Resu
         // The store may have lost its data. A new id would keep a running relay from restoring the old one.
         (None, Some(_)) => None,
     };
-    // The store adopts the proposed id only if it has none.
-    let id = if let Ok(Ok(id)) = timeout(TIMEOUT, store.identity(proposed.as_deref())).await {
+    let id = if let Ok(Ok(id)) = timeout(TIMEOUT, identify(store, proposed.as_deref(), owner.as_ref())).await {
         id
     } else if own_id.is_some() {
         // On a cluster, only the node with the id may be down, while the others still accept rows. Only an id that the
@@ -105,11 +104,27 @@ async fn check(outbox: &Outbox, store: &dyn Store, own_id: Option<&str>) -> Resu
     if id.as_ref() == Some(&owner.store) {
         Ok(Ownership::Own(owner.store))
     } else {
-        Ok(Ownership::Foreign(describe_other_owner(&owner, &location)))
+        Ok(Ownership::Foreign(describe_other_owner(&owner, &location, id.is_none())))
     }
 }
 
-fn describe_other_owner(owner: &Owner, own_location: &str) -> DatabaseProblem {
+/// Returns the id of a store. It adopts the proposed one if it has none.
+async fn identify(store: &dyn Store, proposed: Option<&str>, owner: Option<&Owner>) -> store::Result<Option<String>> {
+    let id = store.identity(None).await?;
+    if id.is_some() || proposed.is_none() {
+        return Ok(id);
+    }
+    if owner.is_some_and(|owner| proposed == Some(&owner.store)) {
+        tracing::error!(
+            store = store.location().address.as_str(),
+            "the store has lost its data: its waiting tasks are gone, except those that are still in the outbox; to get \
+             them back, stop the workers and restore a backup of the store"
+        );
+    }
+    store.identity(proposed).await
+}
+
+fn describe_other_owner(owner: &Owner, own_location: &str, is_new: bool) -> DatabaseProblem {
     let message = if owner.location == own_location {
         format!(
             "the outbox belongs to another store with the same address ({own_location}), or this one has lost its data"
@@ -117,12 +132,18 @@ fn describe_other_owner(owner: &Owner, own_location: &str) -> DatabaseProblem {
     } else {
         format!("the outbox belongs to another store ({}), not to this one ({own_location})", owner.location)
     };
-    build!(DatabaseProblem {
-        message,
-        remedy: "give each store its own outbox, in another database or schema; if the other store is retired or has \
-                 lost its data, stop its relays, then run `DELETE FROM dtq_outbox_owner`"
-            .to_owned(),
-    })
+    let replacement = if is_new {
+        format!(
+            "if this store replaces that one, restore its backup, or the tasks that were waiting there are lost; to \
+             continue without them, run `store adopt-outbox {}`",
+            owner.store
+        )
+    } else {
+        "if the other store is retired or has lost its data, stop its relays, then run `DELETE FROM dtq_outbox_owner`"
+            .to_owned()
+    };
+    let remedy = format!("give each store its own outbox, in another database or schema; {replacement}");
+    build!(DatabaseProblem { message, remedy })
 }
 
 /// Returns the location of a store in ASCII, with the name of this host if it is local.

@@ -8,6 +8,7 @@ use dtq_core::store::{ImportOutcome, ImportProgress, MigrationOutcome, ServerSch
 use dtq_runtime::database::Dialect;
 use dtq_runtime::environment::connect;
 
+use crate::cli::confirm::Confirmation;
 use crate::cli::error::{CliError, CliResult};
 use crate::cli::output::{Output, note};
 use crate::cli::store_settings::StoreSettings;
@@ -37,6 +38,13 @@ pub(in crate::cli) enum StoreCommand {
         /// The application's database
         database: DatabaseKind,
     },
+    /// Let a new SQLite or Redis store take the place of a lost one, as the owner of its outbox
+    AdoptOutbox {
+        /// The id of the lost store, from the error with which the worker has refused to start
+        id: String,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -63,8 +71,31 @@ impl StoreCommand {
             Self::Import { file } => on_postgres(&store?, |schema, address| import(schema, address, &file, &mut out)),
             Self::OutboxSchema { database: DatabaseKind::Postgres } => out.write(Dialect::Postgres.schema()),
             Self::OutboxSchema { database: DatabaseKind::Sqlite } => out.write(Dialect::Sqlite.schema()),
+            Self::AdoptOutbox { id, confirmation } => adopt_outbox(&store?, &id, &confirmation, &mut out),
         }
     }
+}
+
+/// Gives the store the id that an outbox knows its owner by. That needs no access to the application's database.
+fn adopt_outbox(store: &StoreSettings, id: &str, confirmation: &Confirmation, out: &mut Output) -> CliResult {
+    // A store keeps its id for good, so a mistake could not be corrected.
+    if id.len() < 32 || !id.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-') {
+        return Err(CliError::usage(format!("{id:?} is not the id of a store: copy it from the worker's error")));
+    }
+    store.check_exists()?;
+    confirmation.ask(
+        "give the outbox to this store: the old store must be gone for good, and the tasks that were waiting there stay \
+         lost",
+    )?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(CliError::failure)?;
+    if runtime.block_on(async { CliResult::Ok(store.client()?.store().identity(Some(id)).await?) })?.as_deref()
+        != Some(id)
+    {
+        return Err(CliError::failure(
+            "nothing has changed, because this store already has an id: start a worker again, and follow its error",
+        ));
+    }
+    out.line("this store now owns the outbox: start the workers")
 }
 
 /// Runs a command with the schema and the address of the store, which must be Postgres.
