@@ -41,7 +41,12 @@ async fn ask(Path((tenant, kind)): Path<(String, String)>, text: String) -> Repl
 /// A real service would first check that the task belongs to the visitor.
 async fn answer(Path(id): Path<TaskId>, headers: HeaderMap) -> Reply<impl IntoResponse> {
     // A browser that has lost its connection sends the id of the last event.
-    let position = headers.get("last-event-id").and_then(|id| id.to_str().ok()?.parse().ok());
+    let last = headers.get("last-event-id").and_then(|id| id.to_str().ok());
+    if last == Some("end") {
+        // Only this status keeps the browser from connecting again.
+        return Err((StatusCode::NO_CONTENT, String::new()));
+    }
+    let position = last.and_then(|id| id.parse().ok());
     let updates = Client::current().map_err(unavailable)?.handle::<usize>(id).watch_after(position.unwrap_or(0));
     let events = updates.map(|update| {
         let event = |data: serde_json::Value| Event::default().data(data.to_string());
@@ -51,12 +56,13 @@ async fn answer(Path(id): Path<TaskId>, headers: HeaderMap) -> Reply<impl IntoRe
             Update::Log(line) => {
                 event(json!({ "word": line.text, "restarts": line.is_first })).id(line.position.to_string())
             }
-            Update::Finished(Ok(words)) => event(json!({ "state": format!("{words} words"), "ends": true })),
-            Update::Finished(Err(error)) => event(json!({ "state": error.to_string(), "ends": true })),
+            Update::Finished(Ok(words)) => event(json!({ "state": format!("{words} words"), "ends": true })).id("end"),
+            Update::Finished(Err(error)) => event(json!({ "state": error.to_string(), "ends": true })).id("end"),
             _ => event(json!({ "word": "…" })),
         })
     });
-    Ok(Sse::new(events).keep_alive(KeepAlive::default()))
+    // The header keeps nginx from buffering the stream.
+    Ok(([("x-accel-buffering", "no")], Sse::new(events).keep_alive(KeepAlive::default())))
 }
 
 #[tokio::main]

@@ -78,6 +78,8 @@ async fn a_task_is_followed_with_the_rights_of_get(w: &World) {
     assert_eq!(api.send(&request, &["role: submit as another"], "").await.status, 404);
     let resumed = api.send(&request, &["role: operate", "Last-Event-ID: 38"], "").await.text;
     assert!(!resumed.contains("event: log") && resumed.contains("event: finished"), "{resumed}");
+    assert!(resumed.contains("event: finished\nid: end\n"), "{resumed}");
+    assert_eq!(api.send(&request, &["role: operate", "Last-Event-ID: end"], "").await.status, 204);
     assert_eq!(api.send(&format!("{request}?after=x"), &["role: operate"], "").await.status, 422);
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::body::Body;
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use dtq_core::types::{Record, RecordJson, TaskId};
 use dtq_runtime::client::Update;
@@ -25,6 +25,9 @@ const MAX_DURATION: Duration = Duration::from_secs(300);
 
 /// How often an idle stream writes a line that keeps proxies from closing the connection.
 pub(super) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The id of the last event of a task.
+const END: &str = "end";
 
 /// The maximum number of updates in one write.
 const UPDATES_PER_WRITE: usize = 256;
@@ -45,6 +48,10 @@ pub(super) fn resume_at(headers: &HeaderMap, after: Option<String>) -> Option<St
 
 /// Returns the stream of a task's updates.
 pub(super) async fn watch(site: &Site, access: &Access, id: &TaskId, after: Option<String>) -> HandlerResult {
+    // Only this status keeps a browser from connecting again.
+    if after.as_deref() == Some(END) {
+        return Ok(StatusCode::NO_CONTENT.into_response());
+    }
     let position = |text: &str| text.parse().map_err(|_| "expected the `position` of a log line".to_owned());
     let after = parse_param("after", after.as_ref(), position)?.unwrap_or(0);
     let task = site.visible_task(access, id).await?;
@@ -71,7 +78,7 @@ fn format_update(update: &Update<Arc<Record>>, role: Role) -> Option<String> {
         let visible = if role == Role::Submit { fields::OWN_RECORD } else { fields::RECORD };
         // Pretty-printed arguments may contain line breaks, which would end the event.
         let json = visible.json(&record, role).ok()?.get().replace(['\n', '\r'], " ");
-        return Some(format!("event: finished\ndata: {json}\n\n"));
+        return Some(format!("event: finished\nid: {END}\ndata: {json}\n\n"));
     }
     let view = UpdateView::new(update)?;
     let head = match view {

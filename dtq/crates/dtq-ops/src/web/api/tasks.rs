@@ -99,9 +99,12 @@ pub(super) async fn one(
     params(
         TaskPath,
         WatchParams,
-        ("Last-Event-ID" = Option<u64>, Header, nullable = false, description = "Overrides `after`."),
+        ("Last-Event-ID" = Option<String>, Header, nullable = false, description = "Overrides `after`."),
     ),
-    responses((status = 200, content(("text/event-stream"))))
+    responses(
+        (status = 200, content(("text/event-stream"))),
+        (status = 204, description = "The client has already received the `finished` event."),
+    )
 )]
 pub(super) async fn watch(
     State(site): SiteState,
