@@ -22,6 +22,7 @@ async fn raw_keys_write_order_of_a_requeue() {
     let steps = touched(&w, &names, async || w.requeue(&id).await).await;
     let expected = [
         "XDEL dtq:{default}:dead",
+        "XDEL dtq:{default}:unfinished_sagas",
         "XADD dtq:{default}:p5",
         "HSET dtq:{default}:tasks",
         "XADD dtq:{default}:audit",

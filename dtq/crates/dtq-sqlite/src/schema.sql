@@ -134,6 +134,7 @@ CREATE TABLE attempts (
     superseded_by TEXT,          -- with the kind 'superseded': the id of the task that ran instead
     PRIMARY KEY (task, n)
 ) STRICT, WITHOUT ROWID;
+CREATE INDEX attempts_of_unfinished_sagas ON attempts (task) WHERE kind = 'cleanup';
 
 -- Unfinished tasks that are failing: see failing.rs.
 CREATE TABLE failing (

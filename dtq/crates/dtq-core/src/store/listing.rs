@@ -22,6 +22,9 @@ pub struct TaskQuery {
     /// A group to which the predicate is limited. If it has fewer than [`MAX_SCAN`] tasks, a store with an index
     /// examines only those.
     pub group: Option<String>,
+    /// True if the predicate is limited to dead letters with an [`ErrorKind::Cleanup`](crate::types::ErrorKind). The
+    /// store then examines only those, so that other dead letters cannot hide what a saga owes.
+    pub only_unfinished_sagas: bool,
     /// The order.
     pub order: ListOrder,
     /// [`ListedTasks::next`] of the previous page.
@@ -43,6 +46,7 @@ impl TaskQuery {
             status,
             predicate: Arc::new(|_, _| true),
             group: None,
+            only_unfinished_sagas: false,
             order: ListOrder::OldestFirst,
             after: None,
             limit,

@@ -121,6 +121,9 @@ DECLARE
         WHEN _status = 'queued' THEN
             ARRAY['NOT has_group AND position IS NOT NULL', 'has_group AND position IS NOT NULL']
         WHEN _status = 'running' THEN ARRAY[$c$status_name(status) = 'running' AND lease_until >= $6$c$]
+        WHEN (_request -> 'only_unfinished_sagas')::boolean THEN
+            ARRAY[$c$status = 'dead_lettered' AND failures[cardinality(failures)] ->> 'kind' = 'cleanup'
+                     AND delete_at > $3 AND discarded_at IS NULL$c$]
         ELSE ARRAY['status = $2 AND delete_at > $3 AND discarded_at IS NULL'] END;
     _order text := format('ORDER BY major %1$s, minor %1$s LIMIT $5', CASE WHEN _is_reversed THEN 'DESC' END);
     _range text := CASE WHEN _request ? 'after' THEN

@@ -214,6 +214,8 @@ CREATE INDEX IF NOT EXISTS tasks_by_lease ON tasks (queue, lease_until, name) WH
 CREATE INDEX IF NOT EXISTS tasks_by_deletion ON tasks (queue, status, delete_at, id) WHERE delete_at IS NOT NULL;
 CREATE INDEX IF NOT EXISTS tasks_to_prune ON tasks (queue, coalesce(delete_at, 'infinity'))
     WHERE prunable_bytes IS NOT NULL;
+CREATE INDEX IF NOT EXISTS tasks_of_unfinished_sagas ON tasks (queue, delete_at, id)
+    WHERE status = 'dead_lettered' AND failures[cardinality(failures)] ->> 'kind' = 'cleanup';
 CREATE INDEX IF NOT EXISTS tasks_failing ON tasks (queue, failing_since) WHERE failing_since IS NOT NULL;
 
 -- These serve searches and the view. `commit_request` explains why the first has the lease.

@@ -1,7 +1,8 @@
 -- dead.lua: manual actions on finished tasks, mainly on dead letters.
 --
---   dead   stream: an entry for each dead letter, with `id` and `summary` (see tasks.lua). The record of the task
---          contains the id of the entry.
+--   dead               stream: an entry for each dead letter, with `id` and `summary` (see tasks.lua). The record of
+--                      the task contains the id of the entry.
+--   unfinished_sagas   stream: a copy of the entries whose error has the kind `cleanup`, with the same ids
 
 local backlog = require('backlog')
 local finished = require('finished')
@@ -22,7 +23,10 @@ local function unlist(q, task)
   local entry = redis.call('XRANGE', q.root .. 'dead', task.record.dead, task.record.dead)[1]
   local is_own_entry = entry and entry[2][2] == task.id
   local id = is_own_entry and entry[1] or tasks.find_dead_entry(q, task.id)
-  if id then redis.call('XDEL', q.root .. 'dead', id) end
+  if id then
+    redis.call('XDEL', q.root .. 'dead', id)
+    redis.call('XDEL', q.root .. 'unfinished_sagas', id)
+  end
   task.record.dead = nil
 end
 

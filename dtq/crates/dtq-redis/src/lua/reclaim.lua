@@ -97,7 +97,9 @@ end
 -- Removes old dead letters, the index entries of expired records, and the names of workers that own nothing and have
 -- been gone for long. Their names are never used again.
 local function clean_up(q, priorities, consumer)
-  trim_before(q.root .. 'dead', (q.now - tasks.DEAD_LETTER_RETENTION) .. '-0')
+  for _, dead_letters in ipairs({ 'dead', 'unfinished_sagas' }) do
+    trim_before(q.root .. dead_letters, (q.now - tasks.DEAD_LETTER_RETENTION) .. '-0')
+  end
   check_some_waiting(q)
   due.refresh(q)
   failing.remove_lost(q)

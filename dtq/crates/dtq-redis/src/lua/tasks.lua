@@ -578,7 +578,12 @@ local function add_dead_letter(q, task)
     status = 'dead_lettered', name = task.name, options = tasks.own_options(task) or {}, payload = task.payload,
     record = { ended = q.now, failures = task.record.failures, flags = task.record.flags },
   })
-  return redis.call('XADD', q.root .. 'dead', '*', 'id', task.id, 'summary', summary)
+  local entry = redis.call('XADD', q.root .. 'dead', '*', 'id', task.id, 'summary', summary)
+  if tasks.last_failure(task) == 'cleanup' then
+    -- If `dead` was deleted by hand, the id may be too small for this stream.
+    redis.pcall('XADD', q.root .. 'unfinished_sagas', entry, 'id', task.id, 'summary', summary)
+  end
+  return entry
 end
 
 -- Deletes the records of unfinished tasks.

@@ -24,6 +24,7 @@ pub(super) async fn list(store: &RedisStore, query: &TaskQuery) -> Result<Listed
             "status": query.status,
             "after": page.next,
             "count": count,
+            "only_unfinished_sagas": query.only_unfinished_sagas,
             "newest_first": query.order == ListOrder::NewestFirst,
         }));
         store.call(&request).await?.read("the tasks", |reply| add_matches(&mut page, query, reply))?;

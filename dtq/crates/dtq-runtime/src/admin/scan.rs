@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dtq_core::internal::boxed;
 use dtq_core::store::{ListOrder, MAX_SCAN, StoreError, TaskPredicate, TaskQuery};
-use dtq_core::types::{QueueName, QueueStats, Status, TaskSummary, Timestamp, buildable};
+use dtq_core::types::{ErrorKind, QueueName, QueueStats, Status, TaskSummary, Timestamp, buildable};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
@@ -205,6 +205,8 @@ impl<'a> Scan<'a> {
             status,
             predicate: self.predicate.clone(),
             group: self.tasks.filter.group.clone(),
+            only_unfinished_sagas: status == Status::DeadLettered
+                && self.tasks.filter.error_kind == Some(ErrorKind::Cleanup),
             order: if status.is_terminal() { self.finished_order } else { self.tasks.order },
             after: self.within.clone(),
             limit,

@@ -77,7 +77,7 @@ pub(super) fn list(view: &View<'_>, query: &TaskQuery) -> JobResult<ListedTasks>
         group
     ];
     let rows: Vec<i64> =
-        view.conn.query_all(&statement(query.status, newest_first, group.is_some()), params, |row| row.get(0))?;
+        view.conn.query_all(&statement(query, newest_first, group.is_some()), params, |row| row.get(0))?;
 
     let mut page = ListedTasks { tasks: Vec::new(), next: None, now: view.now };
     let mut examined = 0;
@@ -125,9 +125,11 @@ fn read_task(view: &View<'_>, query: &TaskQuery, seq: i64) -> JobResult<(TaskSum
 /// page needs.
 ///
 /// Parameters: `?1` the queue, `?2` the status, `?3` and `?4` the [`Cursor`], `?5` the limit, `?6` the group.
-fn statement(status: Status, newest_first: bool, has_group: bool) -> String {
+fn statement(query: &TaskQuery, newest_first: bool, has_group: bool) -> String {
     let source = if has_group {
         "INDEXED BY tasks_of_group WHERE grp || '' = ?6 AND grp IS NOT NULL"
+    } else if query.only_unfinished_sagas {
+        "NOT INDEXED WHERE seq IN (SELECT task FROM attempts WHERE kind = 'cleanup') AND ?6 IS NULL"
     } else {
         "WHERE ?6 IS NULL"
     };
@@ -139,7 +141,7 @@ fn statement(status: Status, newest_first: bool, has_group: bool) -> String {
         )
     };
     let by = format!("key{order}, seq{order}");
-    match status {
+    match query.status {
         // `+ 0` keeps the planner from reading all tasks in the order of the primary key.
         Status::Running => part(&format!("seq + 0 {sign} ?4"), &format!("seq + 0{order}")),
         Status::Queued => {

@@ -1,5 +1,6 @@
 -- list.lua: lists the tasks with a status.
--- Request  status, after (a position in the last reply), count (of tasks to examine), newest_first
+-- Request  status, after (a position in the last reply), count (of tasks to examine), newest_first,
+--          only_unfinished_sagas
 -- Reply    now, next (the position to continue from), tasks: each with its id, position and summary (attached, see
 --          ../tasks.lua)
 --
@@ -7,7 +8,7 @@
 --
 -- BY_STATUS, at the end of this file, has a function for each place where tasks are stored. Each returns whether it has
 -- reached the end. They share a `listing`, which has the `status`, the direction `is_newest`, the `budget` of tasks to
--- examine, the position `reached`, and `add(id, summary)`.
+-- examine, the position `reached`, the name of the stream of `dead_letters`, and `add(id, summary)`.
 
 local due = require('due')
 local finished = require('finished')
@@ -221,7 +222,7 @@ local function list_dead(q, listing, cursor)
     low = '(' .. cursor
   end
 
-  return each_entry(q.root .. 'dead', low, high, listing.is_newest, function(entry, fields)
+  return each_entry(q.root .. listing.dead_letters, low, high, listing.is_newest, function(entry, fields)
     if listing.budget == 0 then return nil end
     listing.budget = listing.budget - 1
     listing.reached = entry
@@ -287,6 +288,7 @@ return protocol.operation(function(q, request)
   local found = {}
   local listing = {
     status = request.status, budget = request.count, is_newest = request.newest_first, reached = request.after,
+    dead_letters = request.only_unfinished_sagas and 'unfinished_sagas' or 'dead',
   }
   function listing.add(id, summary)
     found[#found + 1] = { id = id, position = listing.reached, summary = protocol.attach(q, summary) }
