@@ -422,7 +422,7 @@ async fn a_change_follows_tasks_and_explains_those_that_it_leaves_out(w: &World)
     )
     .await;
     let result = page.press("Change all", &[("delay", "1d")]).await;
-    result.shows("2 changed. 1 skipped (its time to live").shows("1 skipped (workflow has started).");
+    result.shows("2 changed.").has("Note", "1 skipped (its time to live").shows("1 skipped (workflow has started).");
     result.shows(&format!("{short_lived} was not changed: its time to live"));
 
     let at = w.now().plus(3 * DAY);

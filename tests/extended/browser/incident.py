@@ -19,13 +19,12 @@ def act(page, label, reason):
 def the_first_screen_has_cause_start_and_next_step(shop):
     for width, theme in [(1440, "light"), (1440, "dark"), (390, "light"), (390, "dark")]:
         page = shop.open(width=width, theme=theme)
-        for text in ["Version 1.8.0 is failing in gateway", "connect: timed out after # s",
-                     r"\d\d:\d\d, .* after version 1.8.0 started", "only on the new version 1.8.0", "roll back",
-                     "Open latest failure", "Pause gateway"]:
+        for text in ["Version 1.8.0 is failing in gateway", r"connect: timed out after \d+ s", "First seen",
+                     r"only 1.8.0, since \d\d:\d\d", "roll back", "Pause gateway"]:
             expect(page.get_by_text(re.compile(text)).first).to_be_in_viewport()
-        page.get_by_text("Open latest failure").first.click()
+        page.locator(".facts a").first.click()
         expect(page.locator("h1")).to_contain_text(re.compile("charge|refund"))
-        expect(page.locator(".timeline td code").first).to_be_visible()
+        expect(page.locator(".timeline td .message").first).to_be_visible()
         expect(page.locator("pre").first).to_contain_text('"order"')
         check_layout(page)
 
@@ -58,14 +57,14 @@ def text_and_bars_have_enough_contrast(shop):
 
 def updates_keep_the_focus_and_ignore_the_clock_of_the_browser(shop):
     page = shop.open(timezone_id="Asia/Kathmandu")
-    start = page.locator("h1 b").inner_text()
+    start = page.locator("h1").inner_text()
     page.clock.set_fixed_time("2001-02-03T04:05:06Z")
     page.reload()
     page.keyboard.type("/half a wor")
     expect(page.locator("header time")).not_to_have_text(page.locator("header time").inner_text())
     expect(page.locator("header input")).to_be_focused()
     expect(page.locator("header input")).to_have_value("half a wor")
-    expect(page.locator("h1 b")).to_have_text(start)
+    expect(page.locator("h1")).to_have_text(start)
 
 
 def updates_leave_nothing_behind(shop):
@@ -95,7 +94,7 @@ def pointer_keys_and_copying_work_over_plain_http(shop):
     with page.expect_navigation():
         page.keyboard.type("gf")
     with page.expect_navigation():
-        page.get_by_title("Open the latest failure").first.click()
+        page.get_by_text("the latest").first.click()
     task = page.url
     page.get_by_text("Copy").click()
     page.goto("overview")
@@ -122,7 +121,7 @@ def after_the_rollback_the_dead_letters_are_requeued(shop):
         requeued = re.fullmatch(r"([\d,]+) requeued\.\s*", page.locator("h1").inner_text()).group(1)
         assert int(requeued.replace(",", "")) >= int(letters.replace(",", "")), (requeued, letters)
     page.goto("activity")
-    expect(page.locator("h1")).to_contain_text(re.compile("you requeued .* in gateway: “rolled back”"))
+    expect(page.locator("main")).to_contain_text(re.compile("requeued .* in gateway: “rolled back”"))
 
 
 def selected_tasks_are_cancelled(shop):

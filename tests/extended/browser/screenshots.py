@@ -9,13 +9,13 @@ OF_DOCS = [("overview", 1440, "light"), ("queue", 1440, "dark"), ("failures", 14
 with running() as shop:
     paths = {name: name for name in ("overview", "failures", "tasks", "workers", "schedules", "activity")}
     paths["queue"] = "queue?name=gateway"
-    paths["task"] = shop.open().get_by_text("Open latest failure").first.get_attribute("href")
+    paths["task"] = shop.open().locator(".facts a").first.get_attribute("href")
     everything = itertools.product(paths, (1440, 900, 390), ("light", "dark"))
     requested = os.environ.get("DTQ_TEST_SCREENSHOTS")
     folder, pictures = (requested, everything) if requested else (ROOT / "docs/images", OF_DOCS)
     page = shop.open()
     # The version is known once a real worker has failed.
-    page.get_by_text("only on the new version").first.wait_for()
+    page.get_by_text("only 1.8.0").first.wait_for()
     for name, width, theme in pictures:
         page.set_viewport_size({"width": width, "height": 844})
         page.emulate_media(color_scheme=theme)

@@ -52,7 +52,7 @@ def any_of_10_000_steps_is_two_links_away(dashboard, width):
 
 def a_trip_in_an_outage_says_what_it_waits_for(dashboard, width):
     page = dashboard.open(f"task?id={TRIP}", width=width)
-    expect(page.locator("h1")).to_contain_text("the result of hotel, to undo it")
+    expect(page.locator(".lead")).to_contain_text("the result of hotel, to undo it")
     history = page.locator(".history")
     expect(history).to_contain_text("undoes flight: succeeded")
     for text in ["its timeout of 3s has passed", "the hotel refuses connections", "the car cannot be returned", '{"item":"hotel"}']:

@@ -76,16 +76,16 @@ async fn prometheus_accepts_the_metrics_of_a_store_with_many_queues(w: &World) {
     assert_accepted(&http::serve(client).await, "/metrics/fleet", r#"queue="other""#).await;
 }
 
-/// Checks that exactly these alerts fire if the metrics of the store stay as they are for some minutes.
+/// Checks that exactly these kinds of problems fire an alert if the metrics of the store stay as they are for some minutes.
 async fn assert_firing(w: &World, minutes: u32, alerts: &[&str]) {
     let metrics = scrape(&http::serve(w.client()).await, "/metrics/fleet").await;
     let samples = metrics.lines().filter(|line| !line.starts_with('#')).map(|line| line.rsplit_once(' ').unwrap());
     let input: Value =
         samples.map(|(series, value)| json!({ "series": series, "values": format!("{value}+0x{minutes}") })).collect();
     let expected: Value =
-        alerts.iter().map(|name| json!({ "labels": format!("{{alertname={name:?}}}"), "value": 1 })).collect();
+        alerts.iter().map(|name| json!({ "labels": format!("{{kind={name:?}}}"), "value": 1 })).collect();
 
-    let firing = r#"count by (alertname) (ALERTS{alertstate="firing"})"#;
+    let firing = r#"count by (kind) (ALERTS{alertstate="firing"})"#;
     let test = json!({ "rule_files": ["alerts.yml"], "tests": [{
         "interval": "1m",
         "input_series": input,
@@ -95,16 +95,17 @@ async fn assert_firing(w: &World, minutes: u32, alerts: &[&str]) {
 }
 
 async fn a_long_failure_fires_its_alert(w: &World) {
+    w.heartbeat(info("w1"), 3 * HOUR).await;
     for _ in 0..5 {
         w.retry(&w.running(task("a")).await, 2 * HOUR).await;
     }
     w.advance(HOUR);
-    assert_firing(w, 10, &["DtqTasksFailing", "DtqTasksFailingForLong"]).await;
+    assert_firing(w, 10, &["failing"]).await;
 }
 
-async fn each_cause_of_an_incident_fires_its_own_alert(w: &World) {
+async fn only_a_problem_fires_an_alert(w: &World) {
     w.enqueue_many(5, || task("charge")).await;
-    assert_firing(w, 1, &["DtqNoWorker"]).await;
+    assert_firing(w, 2, &["no worker"]).await;
 
     // The attempts run on `w1`.
     for (worker, version) in [("w0", "1.0"), ("w1", "2.0")] {
@@ -116,15 +117,18 @@ async fn each_cause_of_an_incident_fires_its_own_alert(w: &World) {
         let failure = failure(&format!("{} is broken", delivery.task));
         w.settle_to(&delivery, Transition::Retry { delay: HOUR, failure }, Status::Retrying).await;
     }
-    assert_firing(w, 2, &["DtqGroupFailing", "DtqVersionFailing"]).await;
+    w.succeed(&w.running(task("hook").group("globex")).await).await;
+    assert_firing(w, 2, &["bad version"]).await;
 
-    w.pause("default").await;
-    assert_firing(w, 10, &[]).await;
+    // A group that fails while the others succeed fires none.
+    w.client().queue("default").tasks().task("charge").cancel("").await.unwrap();
+    w.advance(HOUR / 2);
+    assert_firing(w, 60, &[]).await;
 }
 
 on_all_stores! {
     a_long_failure_fires_its_alert,
-    each_cause_of_an_incident_fires_its_own_alert,
+    only_a_problem_fires_an_alert,
     prometheus_accepts_the_metrics_of_a_worker,
     prometheus_accepts_the_metrics_of_a_store_with_many_queues,
 }

@@ -205,8 +205,8 @@ impl Driver<'_> {
     /// Removes the obstacles that `doctor` names. Returns false if it names none.
     async fn follow_doctor(&mut self, unfinished: &[TaskSummary], check: &Check) -> Checked<bool> {
         let mut has_followed = false;
-        for finding in self.command("doctor").await?.iter().filter(|finding| finding["level"] == "problem") {
-            let message = finding["message"].as_str().unwrap_or_default();
+        for finding in self.command("doctor").await?.iter().filter(|finding| finding["remedy"].is_string()) {
+            let message = format!("{} {}", finding["message"].as_str().unwrap_or_default(), finding["facts"]);
             let remedy = finding["remedy"].as_str().unwrap_or_default();
             let says = |words: &str| remedy.split([' ', '`']).collect::<Vec<_>>().join(" ").contains(words);
             let queue = Queue::ALL.into_iter().find(|queue| says(&format!(" {}", queue.name())));
@@ -217,7 +217,7 @@ impl Driver<'_> {
                 // A depth limit does not keep accepted tasks from finishing.
                 _ if says("--max-depth") => continue,
                 // The operator cannot fix the cause of a failure, and lets the tasks use up their attempts.
-                _ if says("to pause them until then") => continue,
+                _ if says("to pause them until then") || says("to save their attempts") => continue,
                 (Some(queue), _) if says("queue resume") && says("--group") => {
                     let group = u8::from(says("--group 1"));
                     self.operate(&Operation::ResumeGroup(queue, group)).await?;
@@ -236,7 +236,8 @@ impl Driver<'_> {
                 }
                 // Nobody will deploy the missing functions, so the operator gives up on their tasks.
                 _ if says("to abandon a task") => {
-                    let is_named = |task: &&TaskSummary| message.split([' ', '.', ',']).any(|word| word == task.task);
+                    let is_named =
+                        |task: &&TaskSummary| message.split([' ', '.', ',', '"']).any(|word| word == task.task);
                     for task in unfinished.iter().filter(is_named) {
                         if check.has_passed && !self.run.program(self.version).knows(&task.task) {
                             self.report(Promise::CheckedDeploymentRuns, format!("{}: {message}", task.id));
@@ -248,8 +249,7 @@ impl Driver<'_> {
                 _ => continue,
             }
             self.run.ledger().note(format!("followed doctor: {message} -> {remedy}"));
-            // Failing tasks need time, too.
-            has_followed |= !says("continue by themselves");
+            has_followed = true;
         }
         Ok(has_followed)
     }

@@ -33,7 +33,7 @@ async fn dead_letters_are_listed_and_grouped(w: &World) {
     assert_eq!(tidy(&fixture.stdout(&["dlq", "list"])), shown);
     same_in_a_users_program(&fixture, &["dlq", "list"]);
     let shown = fixture.stdout(&["failures"]);
-    assert!(shown.starts_with("3 charge tasks in high") && shown.contains(&format!("dtq get {other}")), "{shown}");
+    assert!(shown.starts_with("minor in high") && shown.contains(&format!("dtq get {other}")), "{shown}");
     let group = fixture.json(&["failures", "--queue", "high"]).remove(0);
     assert_eq!((&group["count"], &group["error_pattern"]), (&3.into(), &"order # is gone".into()));
     let count = |arguments: &[&str]| fixture.json(&[&["dlq", "list"], arguments].concat()).len();

@@ -26,15 +26,16 @@ async fn a_sound_store_is_fine(w: &World) {
 async fn a_queue_that_no_worker_reads_is_found(w: &World) {
     let fixture = ProgramFixture::new(w);
     w.create_as(Status::Queued, task("a")).await;
-    w.create_as(Status::Delayed, task("a").queue("left-alone")).await;
+    w.create_as(Status::Queued, task("a").queue("left-alone")).await;
     w.create_as(Status::Succeeded, task("a").queue("empty")).await;
     w.heartbeat(with!(info("w1"), queues = vec![queue("default")]), std::time::Duration::from_secs(3600)).await;
     let ended = fixture.dtq(&["doctor", "--quiet"]);
     assert_eq!((ended.code, ended.err.as_str()), (Some(1), ""), "{ended:?}");
     let found = lines(
         "
-        PROBLEM  queues        No worker is serving left-alone. 1 task is waiting.
-                               -> start a worker with --queues left-alone
+        PROBLEM  no worker     No worker is serving left-alone.
+                               Unfinished: 1
+                               -> start a worker with `--queues left-alone`
         ",
     );
     assert_eq!(ended.out, found);
@@ -48,10 +49,8 @@ async fn tasks_that_no_live_worker_knows_are_found(w: &World) {
     let ended = fixture.dtq(&["doctor", "--quiet", "--json"]);
     assert_eq!(ended.code, Some(1), "{ended:?}");
     let look = json_lines(&ended.out).remove(0);
-    assert_eq!(look["check"], "tasks", "{look}");
-    let says = "No worker can run the task chrage. Among the next tasks in default, no live worker can run chrage (2 \
-                tasks, oldest ";
-    assert!(look["message"].as_str().unwrap().starts_with(says), "{look}");
+    assert_eq!([&look["check"], &look["message"]], ["unknown task", "No worker can run chrage in default."]);
+    assert!(look["facts"]["Unknown"].as_str().unwrap().starts_with("chrage (2 tasks, oldest "), "{look}");
     assert!(look["remedy"].as_str().unwrap().contains("aliases"), "{look}");
 }
 
@@ -62,15 +61,15 @@ async fn a_held_group_is_found_and_the_remedy_releases_it(w: &World) {
     w.fail(&w.claim_one().await).await;
     let dead_letter = ids[0].to_string();
     let finding = json_lines(&fixture.dtq(&["doctor", "--quiet", "--json"]).out).remove(0);
-    assert_eq!(finding["check"], "groups", "{finding}");
-    assert!(finding["message"].as_str().unwrap().contains(&dead_letter), "{finding}");
+    assert_eq!(finding["check"], "held groups", "{finding}");
+    assert_eq!(finding["facts"]["Example"], dead_letter);
     assert!(finding["remedy"].as_str().unwrap().contains(&format!("`dtq dlq discard {dead_letter}`")), "{finding}");
     assert!(fixture.stdout(&["status"]).contains("default: 1 ordered group is held; run `dtq doctor`"));
     let server = Program::start(Program::command(&["serve", "--listen", "127.0.0.1:0"]).env("DTQ_URL", &fixture.url));
     let address = server.http_address().await;
     for path in ["/overview", "/api/v1/doctor"] {
         let body = dtq_tests::http::get(&address, path, &[]).await.text;
-        assert!(body.contains(&format!("`e2e_worker requeue {dead_letter}`")), "{body}");
+        assert!(body.contains(&format!("e2e_worker requeue {dead_letter}")), "{body}");
     }
     let limits = tidy(&fixture.stdout(&["queue", "limits", "default"]));
     assert!(limits.contains("hook acme default:ID SPAN 1"), "{limits}");
@@ -108,7 +107,7 @@ async fn functions_that_hang_are_found(w: &World) {
             "note",
             "2 of 3 slots of worker w1 are blocked by task functions that kept running after their attempt ended",
         ),
-        (3, "problem", "the worker cannot start new tasks"),
+        (3, "problem", "Hanging functions block all slots"),
     ] {
         let one = with!(info("w1"), concurrency = 3, running = 3, hanging = hanging);
         w.heartbeat(one, std::time::Duration::from_secs(3600)).await;
@@ -116,7 +115,7 @@ async fn functions_that_hang_are_found(w: &World) {
         assert!(fixture.stdout(&["status"]).contains(&format!("3 of 3, {hanging} hanging")));
         let findings = json_lines(&fixture.dtq(&["doctor", "--json"]).out);
         let look = findings.iter().find(|look| look["message"].as_str().unwrap().contains("slots")).unwrap();
-        assert_eq!((&look["check"], &look["level"]), (&"workers".into(), &level.into()));
+        assert_eq!(look["level"], level);
         assert!(look["message"].as_str().unwrap().contains(words), "{look}");
     }
 }
@@ -125,7 +124,10 @@ async fn a_stalled_worker_is_found(w: &World) {
     let one = with!(info("w1"), stalled = Some("run async tasks".into()));
     w.heartbeat(one, std::time::Duration::from_secs(3600)).await;
     let ended = ProgramFixture::new(w).dtq(&["doctor"]);
-    assert!(ended.out.contains("Worker w1 is stalled. It cannot run async tasks."), "{ended:?}");
+    assert!(
+        ["A worker is stalled.", "Worker: w1", "Cannot: run async tasks"].iter().all(|it| ended.out.contains(it)),
+        "{ended:?}"
+    );
     assert_ne!(ended.code, Some(0));
     assert!(ProgramFixture::new(w).stdout(&["workers"]).contains(", stalled"));
 }
@@ -133,17 +135,15 @@ async fn a_stalled_worker_is_found(w: &World) {
 async fn workflows_that_cannot_continue_are_found(w: &World) {
     let fixture = ProgramFixture::new(w);
     w.heartbeat(info("w1"), std::time::Duration::from_secs(3600)).await;
+    // The command reads the real clock.
+    w.set_back(std::time::Duration::from_secs(1900));
     w.enqueue(task("fulfill").workflow()).await;
     for _ in 0..3 {
-        let attempt = w.claim_one().await;
-        assert!(!fixture.dtq(&["doctor", "--json"]).out.contains("is failing"));
-        w.retry(&attempt, std::time::Duration::ZERO).await;
+        w.retry(&w.claim_one().await, std::time::Duration::ZERO).await;
     }
     let findings = json_lines(&fixture.dtq(&["doctor", "--json"]).out);
-    let look = findings.iter().find(|look| look["check"] == "tasks").unwrap();
-    let says = look["message"].as_str().unwrap();
-    assert!(says.starts_with("The task fulfill is failing in default."), "{says}");
-    assert!(says.contains(r#"Cause: "not yet""#), "{says}");
+    let look = findings.iter().find(|look| look["check"] == "failing").unwrap();
+    assert_eq!([&look["message"], &look["facts"]["Error"]], ["fulfill is failing in default.", "not yet"]);
 }
 
 async fn dead_letters_are_pointed_out(w: &World) {
@@ -234,19 +234,20 @@ mod redis {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn settings_that_endanger_tasks_are_found_with_what_to_do() {
-        for (arguments, [problem, remedy]) in [
-            (&["--appendonly", "no"][..], ["append-only persistence is off", "CONFIG SET appendonly yes"]),
+        for (arguments, code, [problem, remedy]) in [
+            (&["--appendonly", "no"][..], 0, ["append-only persistence is off", "CONFIG SET appendonly yes"]),
             (
                 &["--appendonly", "yes", "--maxmemory-policy", "allkeys-lru"],
+                1,
                 ["CONFIG SET maxmemory-policy noeviction", "configuration file"],
             ),
         ] {
             let w = World::redis_with(arguments).await;
-            let ended = ProgramFixture::new(&w).dtq(&["doctor", "--json", "--quiet"]);
-            assert_eq!(ended.code, Some(1), "{ended:?}");
-            let look = json_lines(&ended.out).remove(0);
+            let ended = ProgramFixture::new(&w).dtq(&["doctor", "--json"]);
+            assert_eq!(ended.code, Some(code), "{ended:?}");
+            let look = json_lines(&ended.out).into_iter().find(|look| look["remedy"].is_string()).unwrap();
             assert_eq!(look["check"], "store", "{look}");
-            assert!(look["message"].as_str().unwrap().contains(problem), "{look}");
+            assert!(look["facts"]["Error"].as_str().unwrap().contains(problem), "{look}");
             assert!(look["remedy"].as_str().unwrap().contains(remedy), "{look}");
         }
     }

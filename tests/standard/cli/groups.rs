@@ -18,8 +18,11 @@ async fn one_group_is_paused_reported_and_resumed(w: &World) {
 
     assert!(fixture.stdout(&["status"]).contains("default: 1 group is paused"));
     assert!(fixture.dtq(&["queue", "resume", "default"]).err.contains("1 group is paused"));
-    let doctor = fixture.dtq(&["doctor", "--quiet"]).out;
-    assert!(doctor.contains("it is down") && doctor.contains("-> dtq queue resume default --group 'a b'"), "{doctor}");
+    let doctor = fixture.dtq(&["doctor"]).out;
+    assert!(
+        doctor.contains("it is down") && doctor.contains("-> run `dtq queue resume default --group 'a b'"),
+        "{doctor}"
+    );
 
     assert_eq!(
         fixture.json(&["queue", "resume", "default", "--group", "a b"]),
@@ -48,8 +51,8 @@ async fn the_limits_of_a_group_are_set_shown_and_reset(w: &World) {
     assert!(limits(&[]).out.contains(all));
     assert!(fixture.stdout(&["queue", "limits", "default"]).contains(all));
     assert_eq!(w.limits().await.concurrency, None);
-    let doctor = fixture.dtq(&["doctor", "--quiet"]).out;
-    assert!(doctor.contains("-> dtq queue limits default --group 7 --task-concurrency a=declared"), "{doctor}");
+    let doctor = fixture.dtq(&["doctor"]).out;
+    assert!(doctor.contains("-> run `dtq queue limits default --group 7 --task-concurrency a=declared"), "{doctor}");
 
     let depth = limits(&["--max-depth", "9"]);
     assert!(depth.code == Some(2) && depth.err.contains("a group has no depth limit"), "{depth:?}");
@@ -96,8 +99,8 @@ async fn a_queue_that_a_paused_group_has_filled_is_reported(w: &World) {
     for (limit, is_full) in [("2", false), ("1", true)] {
         fixture.dtq(&["queue", "limits", "default", "--max-depth", limit]);
         assert_eq!(fixture.stdout(&["status"]).contains("default is full"), is_full);
-        let doctor = fixture.dtq(&["doctor", "--quiet"]).out;
-        assert_eq!(doctor.contains("The paused group \"ctl \" has 1 queued task."), is_full, "{doctor}");
+        let doctor = fixture.dtq(&["doctor"]).out;
+        assert_eq!(doctor.contains("Largest group: \"ctl \" (paused), with 1 queued task"), is_full, "{doctor}");
     }
 }
 
@@ -145,7 +148,7 @@ async fn an_earlier_override_for_one_task_does_not_count_once_the_queue_has_grou
     w.store().declare(Declaration { manifest: "shared".into(), part, stamp: None }).await.unwrap();
 
     assert_eq!(fixture.json(&command)[0]["effective"], json!([{ "task": null, "concurrency": 0, "rate": "9/s" }]));
-    let doctor = fixture.dtq(&["doctor", "--quiet"]).out;
+    let doctor = fixture.dtq(&["doctor"]).out;
     assert!(doctor.contains("--group 7 --concurrency declared"), "{doctor}");
 
     let folder = dtq_tests::temp_dir();

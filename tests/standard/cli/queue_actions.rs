@@ -16,9 +16,9 @@ async fn queues_are_paused_and_continue(w: &World) {
     assert_eq!(fixture.stdout(&["queue", "pause", "high", "--reason", "the bank is down"]), paused);
     let again = fixture.json(&["queue", "pause", "high"]).remove(0);
     assert_eq!((&again["queue"], &again["paused"], &again["changed"]), (&"high".into(), &true.into(), &false.into()));
-    let found = fixture.dtq(&["doctor", "--quiet"]);
-    assert_eq!(found.code, Some(1), "{found:?}");
-    assert!(found.out.contains("the bank is down") && found.out.contains("-> dtq queue resume high"), "{found:?}");
+    let found = fixture.dtq(&["doctor"]);
+    assert_eq!(found.code, Some(0), "{found:?}");
+    assert!(found.out.contains("the bank is down") && found.out.contains("-> run `dtq queue resume high"), "{found:?}");
     assert!(!found.out.contains(" healthy"), "{found:?}");
     for look in [&["status"][..], &["queue", "list"]] {
         let shown = tidy(&fixture.stdout(look));

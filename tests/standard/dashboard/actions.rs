@@ -60,11 +60,11 @@ async fn a_schedule_is_run_paused_and_changed(w: &World) {
     w.add(every(3600, "default:nightly")).await;
     let page = open(w, "/schedules").await.follow("nightly").await;
     page.press("Run now", &[]).await.shows(" is queued.");
-    page.press("Pause", &[]).await.shows("nightly is paused.").press("Resume", &[]).await.shows("The next run is at");
+    page.press("Pause", &[]).await.shows("nightly is paused.").press("Resume", &[]).await.has("Next run", "");
     assert_eq!(page.press("Change", &[("when", "61 * * * *")]).await.status, 422);
     page.press("Change", &[("when", "30 2 * * *"), ("zone", "Europe/Berlin")])
         .await
-        .shows("is active: 30 2 * * * (Europe/Berlin)");
+        .has("Runs", "30 2 * * * (Europe/Berlin)");
 }
 
 async fn neither_a_reader_nor_another_site_can_send_a_form(w: &World) {

@@ -63,8 +63,8 @@ async fn failing_tasks_are_paused_retried_and_resumed(w: &World) {
             w.retry(&attempt, HOUR).await;
         }
         let [pause, retry] = [advice(w, "queue ").await, advice(w, "run-now").await];
-        assert_eq!([offered(w, "to pause"), offered(w, "to retry now")], [[pause.as_str()], [retry.as_str()]]);
-        assert!(run(w, &offered(w, "example")[0]).contains("not yet"));
+        assert_eq!([offered(w, "To pause"), offered(w, "To retry now")], [[pause.as_str()], [retry.as_str()]]);
+        assert!(run(w, &offered(w, "Example")[0]).contains("not yet"));
         open(w, "/failures").await.press(&format!("Pause {scope}"), &[]).await;
         open(w, "/failures").await.press(&format!("Resume {scope}"), &[]).await;
         open(w, "/failures").await.shows("1 error needs attention");
@@ -86,8 +86,8 @@ async fn dead_letters_are_discarded_purged_and_requeued(w: &World) {
         assert_eq!(w.stats().await.dead_letters, 0);
     }
     fail_many(w, 2, || task("charge"), "no `card` for 'it'").await;
-    assert!(follow(w, "failures").await.contains("2 are dead letters"));
-    assert_eq!(run(w, &offered(w, "to requeue")[0]), "2 requeued\n");
+    assert!(follow(w, "failures").await.contains("Dead letters       2"));
+    assert_eq!(run(w, &offered(w, "To requeue")[0]), "2 requeued\n");
 }
 
 async fn limits_that_stop_tasks_are_lifted(w: &World) {
@@ -116,7 +116,7 @@ async fn the_task_that_blocks_an_ordered_group_is_named_and_run(w: &World) {
     assert!(run(w, &format!("get {}", ids[1])).contains(&format!("{} (retrying, attempt 1", ids[0])));
     open(w, &format!("/task?id={}", ids[1])).await.shows("last error: not yet").follow(&ids[0].to_string()).await;
     w.advance(HOUR);
-    assert!(follow(w, "failures").await.contains("not yet"));
+    open(w, "/").await.has("Error", "not yet").has("Tasks behind them", "1");
     follow(w, "run-now").await;
     assert_eq!(w.status(&ids[0]).await, Status::Queued);
 
@@ -132,8 +132,8 @@ async fn a_group_that_stays_rate_limited_is_named(w: &World) {
     w.settle(&w.claim(1).await[0], Transition::RateLimited { delay: HOUR, failure }).await;
     assert_eq!(problems(w).await, [""; 0]);
     w.advance(6 * MINUTE);
-    assert_eq!(problems(w).await, [r#"The group "acme" is failing in default."#]);
-    open(w, "/failures").await.shows("9 later tasks with the same group");
+    assert_eq!(problems(w).await, ["hook is failing in default."]);
+    open(w, "/failures").await.has("Group", "acme").has("Tasks behind them", "9");
     follow(w, "queue resume").await;
     assert_eq!(w.claim(10).await.len(), 10);
 }
@@ -186,14 +186,14 @@ async fn sagas_that_owe_something_come_first_and_only_they_are_requeued(w: &Worl
     let [_, _, owing] = [trip(2).await, trip(2).await, trip(100).await];
     refunded_order(w).await;
     let page = open(w, "/failures").await;
-    assert!(between(&page.html, "class=\"ongoing\"", "</section>").next().unwrap().contains("card 100 was declined"));
+    assert!(between(&page.html, "class=\"entry\"", "</section>").next().unwrap().contains("card 100 was declined"));
     page.shows("it has started `sample_refund`").shows("it has undone its steps");
     assert!(follow(w, "dlq list").await.contains(&owing));
     assert!(follow(w, "get").await.contains("it still has to undo"));
     assert_eq!(page.press("Discard 2", &[]).await.headline(), "2 discarded.");
 
     trip(2).await;
-    for (label, result) in [("to discard", "1 discarded\n"), ("to requeue", "1 requeued\n")] {
+    for (label, result) in [("To discard", "1 discarded\n"), ("To requeue", "1 requeued\n")] {
         assert_eq!(Vec::from_iter(offered(w, label).iter().map(|command| run(w, command))), [result]);
     }
 
@@ -212,7 +212,7 @@ async fn a_workflow_that_needs_force_does_not_hide_the_requeue_of_others(w: &Wor
     refunded_order(w).await;
     let listed = run(w, "failures");
     assert!(listed.contains("some of them: ") && listed.contains("it has started `sample_refund`"), "{listed}");
-    let ended = try_run(w, &offered(w, "to requeue")[0]);
+    let ended = try_run(w, &offered(w, "To requeue")[0]);
     assert!(ended.out.contains("1 requeued"), "{ended:?}");
 }
 
@@ -234,8 +234,8 @@ async fn a_failed_compensation_is_reported_before_its_saga_ends(w: &World) {
     worker.stop().await;
 
     assert!(follow(w, "get").await.contains("card 100 was declined"));
-    assert_eq!(offered(w, "to pause"), [""; 0]);
-    open(w, "/failures").await.shows(&format!("the cleanup of workflow {}", saga.id()));
+    assert_eq!(offered(w, "To pause"), [""; 0]);
+    open(w, "/failures").await.has("Saga", &saga.id().to_string());
     open(w, &format!("/task?id={}", saga.id())).await.shows("You can repeat it once the other steps have ended");
 }
 

@@ -32,9 +32,11 @@ async fn count_named(w: &World, name: &str, failed: u64) {
     w.store().add_to_series(&queue("default"), Measurement::Counts(counts.into())).await.unwrap();
 }
 
-async fn failing_series(w: &World) -> Vec<String> {
+/// Returns the number of tasks whose error has this state, according to the metrics.
+async fn tasks_in_state(w: &World, state: &str) -> u64 {
     let metrics = open(w, "/metrics/fleet").await.html;
-    metrics.lines().filter_map(|line| line.strip_prefix("dtq_failing_tasks")).map(str::to_owned).collect()
+    let series = format!("dtq_failing_tasks{{queue=\"default\",state={state:?}}} ");
+    metrics.lines().find_map(|line| line.strip_prefix(&series)).map_or(0, |count| count.parse().unwrap())
 }
 
 async fn a_bad_version_and_a_failing_tenant_are_named_and_the_buttons_end_both(w: &World) {
@@ -45,30 +47,28 @@ async fn a_bad_version_and_a_failing_tenant_are_named_and_the_buttons_end_both(w
     w.enqueue_many(20, || task("charge")).await;
     fail_ready(w, &bad, "no currency in order", HOUR).await;
     count_attempts(w, "default", 0, 50).await;
+    succeed(w, 1, || task("hook").group("globex")).await;
 
-    let tenant = r#"The group "acme" is failing in default."#;
-    assert_eq!(problems(w).await, ["Version 2.0 is failing in default.", tenant]);
-    open(w, "/").await.shows("no currency in order #").shows("roll back or deploy a fix").shows("bad signature");
-    open(w, "/").await.shows("only on the new version 2.0").shows("after version 2.0 started");
-    assert_eq!(
-        failing_series(w).await,
-        [r#"{queue="default",group="acme"} 30"#, r#"{queue="default",suspected_version="2.0"} 20"#]
-    );
+    assert_eq!(problems(w).await, ["Version 2.0 is failing in default."]);
+    let page = open(w, "/").await;
+    page.has("Error", "no currency in order").has("Version", "only 2.0").has("Remedy", "roll back or deploy a fix");
+    page.has("Groups", "acme").has("Error", "bad signature");
+    assert_eq!([tasks_in_state(w, "failing").await, tasks_in_state(w, "isolated").await], [20, 30]);
     let page = open(w, "/failures").await;
-    assert_eq!(page.headline(), "50 tasks failed. 2 errors need attention.");
+    assert_eq!(page.headline(), "1 error needs attention.");
     page.press("Pause group", &[]).await.press("Pause charge", &[]).await;
-    assert_eq!(failing_series(w).await, [""; 0]);
+    assert_eq!(tasks_in_state(w, "paused").await, 50);
 
     w.store().deregister(bad.as_str()).await.unwrap();
-    open(w, "/failures").await.shows("only on the new version 2.0").press("Resume charge", &[]).await;
+    open(w, "/failures").await.has("Version", "only 2.0").press("Resume charge", &[]).await;
     assert_eq!(problems(w).await[0], "20 tasks are still waiting for a retry in default.");
-    open(w, "/").await.shows("Resume only after you fix").shows("bad signature").press("Retry 20 now", &[]).await;
+    open(w, "/").await.shows("of this group before you resume").shows("bad signature").press("Retry 20 now", &[]).await;
     assert_eq!((w.claim(50).await.len(), w.stats().await.retrying), (20, 30));
 
     // Retries that wait in a paused group are still shown.
     open(w, "/failures").await.press("Retry 30 now", &[]).await;
     assert!(w.claim(50).await.is_empty());
-    open(w, "/failures").await.shows("30 hook tasks").press("Resume group", &[]).await;
+    open(w, "/failures").await.has("To be retried", "30").press("Resume group", &[]).await;
     assert_eq!(w.claim(50).await.len(), 30);
 }
 
@@ -79,11 +79,7 @@ async fn an_error_on_both_versions_blames_neither(w: &World) {
         fail_ready(w, &worker, "the bank did not answer request", HOUR).await;
     }
     assert_eq!(problems(w).await, ["Several tasks are failing in default."]);
-    open(w, "/failures")
-        .await
-        .shows("10 charge and refund tasks")
-        .shows("on versions 1.0 and 2.0")
-        .shows("Pause default");
+    open(w, "/failures").await.has("Task", "charge and refund").has("Version", "1.0 and 2.0").shows("Pause default");
 }
 
 async fn a_first_failure_with_a_short_backoff_is_listed_but_no_problem(w: &World) {
@@ -91,11 +87,11 @@ async fn a_first_failure_with_a_short_backoff_is_listed_but_no_problem(w: &World
     w.enqueue_many(9, || task("charge")).await;
     fail_ready(w, &worker, "deadlock on row", MINUTE / 2).await;
     assert_eq!(problems(w).await, [""; 0]);
-    open(w, "/failures").await.shows("deadlock on row #");
+    open(w, "/failures").await.shows("deadlock on row");
 
     w.advance(MINUTE);
     fail_ready(w, &worker, "deadlock on row", MINUTE / 2).await;
-    assert_eq!(problems(w).await, ["The task charge is failing in default."]);
+    assert_eq!(problems(w).await, ["charge is failing in default."]);
 }
 
 async fn one_task_that_blocks_its_ordered_group_is_a_problem(w: &World) {
@@ -103,8 +99,8 @@ async fn one_task_that_blocks_its_ordered_group_is_a_problem(w: &World) {
     w.enqueue_many(8, || task("hook").ordered("acme", OnDeadLetter::Hold)).await;
     fail_ready(w, &worker, "rejected event", HOUR).await;
     w.enqueue_many(3, || task("hook").ordered("globex", OnDeadLetter::Hold)).await;
-    assert_eq!(problems(w).await, [r#"The group "acme" is failing in default."#]);
-    open(w, "/").await.shows("This blocks 7 later tasks");
+    assert_eq!(problems(w).await, ["hook is failing in default."]);
+    open(w, "/").await.has("Group", "acme").has("Tasks behind them", "7");
 }
 
 async fn errors_that_quote_their_argument_count_as_one(w: &World) {
@@ -113,8 +109,8 @@ async fn errors_that_quote_their_argument_count_as_one(w: &World) {
         w.enqueue(task("mail")).await;
         fail_ready(w, &worker, &format!("cannot reach {mailbox}@example.com"), HOUR).await;
     }
-    assert_eq!(problems(w).await, ["The task mail is failing in default."]);
-    open(w, "/failures").await.shows("various errors, such as: cannot reach").press("Retry 5 now", &[]).await;
+    assert_eq!(problems(w).await, ["mail is failing in default."]);
+    open(w, "/failures").await.has("Errors such as", "cannot reach").press("Retry 5 now", &[]).await;
     assert_eq!(w.stats().await.queued, 5);
 }
 
@@ -124,9 +120,9 @@ async fn retries_and_dead_letters_with_one_error_are_one_problem(w: &World) {
     w.enqueue_many(5, || task("charge")).await;
     fail_ready(w, &worker, "refused", HOUR).await;
     count_attempts(w, "default", 0, 10).await;
-    assert_eq!(problems(w).await, ["The task charge is failing in default."]);
+    assert_eq!(problems(w).await, ["charge is failing in default."]);
     let page = open(w, "/").await;
-    page.shows("5 will be retried and 5 are dead letters").press("Retry 5 now", &[]).await;
+    page.has("To be retried", "5").has("Dead letters", "5").press("Retry 5 now", &[]).await;
     page.press("Requeue 5", &[]).await;
     assert_eq!(w.stats().await.queued, 10);
 }
@@ -135,7 +131,7 @@ async fn dead_letters_of_one_group_name_it(w: &World) {
     deploy(w, "1.0").await;
     fail_many(w, 9, || task("hook").group("acme"), "gone").await;
     count_named(w, "hook", 9).await;
-    open(w, "/").await.shows(r#"The group "acme" is failing"#).press("Pause group", &[]).await;
+    open(w, "/").await.has("Group", "acme").press("Pause group", &[]).await;
     assert_eq!(w.client().queue("default").limits().await.unwrap().paused_group_count, 1);
 }
 
@@ -153,7 +149,7 @@ async fn the_command_and_the_api_report_the_same_errors(w: &World) {
     assert_eq!(printed, served["items"]);
 
     let text = program.stdout(&["failures"]);
-    assert!(text.starts_with("6 hook tasks in default (failing)"), "{text}");
+    assert!(text.starts_with("failing in default") && text.contains("To be retried      6"), "{text}");
     assert!(text.contains("queue pause default --group acme"), "{text}");
     let retry = "run-now --queue default --status retrying --task hook --group acme --error-kind error --error-pattern";
     assert!(text.contains(&format!("{retry} 'refused #'")), "{text}");
@@ -172,12 +168,10 @@ async fn fail_two_tenants(w: &World) {
 
 async fn groups_are_blamed_only_if_others_succeed(w: &World) {
     fail_two_tenants(w).await;
-    assert_eq!(failing_series(w).await, [r#"{queue="default",suspected_version="2.0"} 65"#]);
+    assert_eq!(problems(w).await, ["Version 2.0 is failing in default."]);
     w.succeed(&w.running(task("hook").group("initech")).await).await;
-    assert_eq!(
-        failing_series(w).await,
-        [r#"{queue="default",group="acme"} 60"#, r#"{queue="default",group="globex"} 5"#]
-    );
+    assert_eq!(problems(w).await, [""; 0]);
+    open(w, "/").await.has("Groups", "acme, globex");
 }
 
 async fn the_largest_group_is_not_blamed_for_an_outage(w: &World) {
@@ -185,13 +179,13 @@ async fn the_largest_group_is_not_blamed_for_an_outage(w: &World) {
     w.enqueue_many(20, || task("hook").group("acme")).await;
     w.enqueue(task("hook").group("globex")).await;
     fail_ready(w, &worker, "refused", HOUR).await;
-    assert_eq!(problems(w).await, ["The task hook is failing in default."]);
+    assert_eq!(problems(w).await, ["hook is failing in default."]);
 }
 
 async fn a_paused_group_does_not_hide_another_with_the_same_error(w: &World) {
     fail_two_tenants(w).await;
     w.client().queue("default").group("acme").pause("failing").await.unwrap();
-    assert_eq!(failing_series(w).await, [r#"{queue="default",group="globex"} 5"#]);
+    open(w, "/").await.shows("hook is failing").has("Group", "globex").has("To be retried", "5");
 }
 
 async fn a_restored_version_is_not_blamed(w: &World) {
@@ -201,7 +195,7 @@ async fn a_restored_version_is_not_blamed(w: &World) {
     let worker = deploy(w, "1.0").await;
     w.enqueue_many(5, || task("charge")).await;
     fail_ready(w, &worker, "refused", HOUR).await;
-    assert_eq!(problems(w).await, ["The task charge is failing in default."]);
+    assert_eq!(problems(w).await, ["charge is failing in default."]);
 }
 
 async fn only_a_retry_after_the_same_error_shows_a_recovery(w: &World) {
@@ -209,7 +203,7 @@ async fn only_a_retry_after_the_same_error_shows_a_recovery(w: &World) {
     w.enqueue_many(5, || task("charge")).await;
     fail_ready(w, &worker, "refused", HOUR).await;
     for (error, expected) in [
-        ("deadlock", "The task charge is failing in default."),
+        ("deadlock", "charge is failing in default."),
         ("refused", "5 tasks are still waiting for a retry in default."),
     ] {
         w.enqueue(task("charge")).await;
@@ -225,14 +219,11 @@ async fn a_repaired_group_is_no_longer_failing(w: &World) {
     w.enqueue_many(5, || task("hook").group("acme")).await;
     fail_ready(w, &worker, "refused", HOUR).await;
     w.advance(MINUTE);
-    succeed(w, 5, || task("hook").group("globex")).await;
-    assert_eq!(problems(w).await, [r#"The group "acme" is failing in default."#]);
+    assert_eq!(problems(w).await, ["hook is failing in default."]);
 
     succeed(w, 5, || task("hook").group("acme")).await;
-    w.advance(MINUTE);
-    succeed(w, 60, || task("hook").group("globex")).await;
     assert_eq!(problems(w).await, ["5 tasks are still waiting for a retry in default."]);
-    assert_eq!(failing_series(w).await, [""; 0]);
+    assert_eq!(tasks_in_state(w, "failing").await, 0);
 }
 
 async fn the_remedy_requeues_only_the_dead_letters_with_its_error(w: &World) {
@@ -254,7 +245,7 @@ async fn tasks_whose_worker_crashed_are_failing(w: &World) {
     w.drain(Claim { worker, ..claim_request(6) }).await;
     w.advance(2 * LEASE);
     w.drain(Claim { sweep: true, ..claim_request(6) }).await;
-    assert_eq!(failing_series(w).await, [r#"{queue="default",suspected_version="2.0"} 6"#]);
+    open(w, "/").await.shows("Version 2.0 is failing").has("To be retried", "6");
 }
 
 async fn one_task_that_keeps_crashing_its_workers_is_a_problem(w: &World) {
@@ -262,7 +253,7 @@ async fn one_task_that_keeps_crashing_its_workers_is_a_problem(w: &World) {
     for expected in [0, 0, 1] {
         w.heartbeat(info("w1"), ALIVE).await;
         w.drain(Claim { sweep: true, ..claim_request(1) }).await;
-        assert_eq!(failing_series(w).await.iter().filter(|series| !series.ends_with(" 0")).count(), expected);
+        assert_eq!(tasks_in_state(w, "failing").await, expected);
         w.advance(2 * LEASE);
     }
 }
@@ -297,12 +288,10 @@ async fn a_pause_asks_for_a_rollback_only_until_it_is_done(w: &World) {
     w.enqueue_many(5, || task("charge")).await;
     fail_ready(w, &bad, "refused", HOUR).await;
     w.client().queue("default").pause("failing").await.unwrap();
-    open(w, "/").await.shows("Resume only after you roll back");
+    open(w, "/").await.has("Remedy", "roll back or deploy a fix before you resume");
 
     w.store().deregister(bad.as_str()).await.unwrap();
-    let page = open(w, "/").await;
-    page.shows("The version that had this error has been replaced.");
-    assert!(!page.html.contains("Resume only after"));
+    assert!(!open(w, "/").await.html.contains("before you resume"));
 }
 
 async fn the_group_with_most_dead_letters_is_blamed_only_if_others_succeed(w: &World) {
@@ -310,9 +299,10 @@ async fn the_group_with_most_dead_letters_is_blamed_only_if_others_succeed(w: &W
     fail_many(w, 19, || task("hook").group("acme"), "gone").await;
     fail_many(w, 1, || task("hook").group("globex"), "gone").await;
     count_named(w, "hook", 20).await;
-    open(w, "/").await.shows("The task hook is failing");
+    open(w, "/").await.shows("hook is failing");
     w.succeed(&w.running(task("hook").group("initech")).await).await;
-    open(w, "/").await.shows(r#"The group "acme" is failing"#);
+    assert_eq!(problems(w).await, [""; 0]);
+    open(w, "/").await.has("Groups", "acme");
 }
 
 async fn larger_errors_do_not_hide_an_incident(w: &World) {
@@ -323,7 +313,7 @@ async fn larger_errors_do_not_hide_an_incident(w: &World) {
         fail_ready(w, &worker, &format!("{name} was refused"), HOUR).await;
     }
     count_attempts(w, "default", 0, 25).await;
-    assert_eq!(problems(w).await[0], "The task charge is failing in default.");
+    assert_eq!(problems(w).await[0], "charge is failing in default.");
 }
 
 async fn larger_errors_that_have_stopped_do_not_hide_a_new_one(w: &World) {
@@ -334,7 +324,7 @@ async fn larger_errors_that_have_stopped_do_not_hide_a_new_one(w: &World) {
     w.advance(HOUR);
     fail_many(w, 6, || task("charge"), "declined").await;
     count_named(w, "charge", 6).await;
-    assert_eq!(problems(w).await, ["The task charge is failing in default."]);
+    assert_eq!(problems(w).await, ["charge is failing in default."]);
 }
 
 async fn suspensions_do_not_hide_failed_workflows(w: &World) {
@@ -359,7 +349,7 @@ async fn a_task_that_leaves_no_record_is_found_by_its_counts(w: &World) {
     deploy(w, "1.0").await;
     fail_many(w, 6, || task("ping").no_dead_letter().retention(Duration::ZERO), "refused").await;
     count_named(w, "ping", 6).await;
-    assert_eq!(problems(w).await, ["The task ping is failing in default."]);
+    assert_eq!(problems(w).await, ["ping is failing in default."]);
     open(w, "/").await.shows("left no record").shows("the logs of the workers");
     w.advance(6 * MINUTE);
     assert_eq!(problems(w).await, [""; 0]);

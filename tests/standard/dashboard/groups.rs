@@ -4,7 +4,7 @@ use dtq::store::sampling::sample_queues;
 use dtq::types::limits::LimitChanges;
 use dtq_tests::{info, on_all_stores, task};
 
-use super::problems::{next_minute, problems};
+use super::problems::{findings, next_minute, problems};
 use super::*;
 
 const QUEUE_PAGE: &str = "/queue?name=default";
@@ -12,7 +12,7 @@ const QUEUE_PAGE: &str = "/queue?name=default";
 async fn a_busy_group_is_paused_and_resumed(w: &World) {
     w.enqueue(task("a").group(" <b>\"x\"\n")).await;
     let page = open(w, QUEUE_PAGE).await.press("Pause group", &[("reason", "down")]).await;
-    page.shows("by ann: “down”. 1 task is queued.").shows("paused group  <b>\"x\"\n of default");
+    page.shows("by ann: “down”").has("Queued", "1").shows("paused group  <b>\"x\"\n of default");
     assert!(w.claim(9).await.is_empty());
     let as_reader = get(&site(w, Role::Read), QUEUE_PAGE).await;
     assert!(!as_reader.shows("1 overridden group").html.contains("resume-group"));
@@ -27,7 +27,7 @@ async fn any_group_is_limited_and_reset(w: &World) {
     assert_eq!(page.press("Limit the group", &[("group", "7")]).await.status, 422);
     assert_eq!(page.press("Pause the group", &[]).await.status, 422);
     let page = page.press("Limit the group", &[("group", "7"), ("concurrency", "0"), ("rate", "5/s")]).await;
-    assert_eq!(problems(w).await, ["The concurrency limit of the group \"7\" is 0 for a in default."]);
+    assert_eq!(findings(w).await, [("note", "The group \"7\" has a concurrency limit of 0 in default.".to_owned())]);
 
     page.shows("concurrency 0, rate 5/s").press("Remove limits", &[]).await;
     assert_eq!(w.limits().await.overridden_group_count, 0);
@@ -38,8 +38,7 @@ async fn the_last_of_many_paused_groups_is_listed_and_reported(w: &World) {
         client(w).queue("default").group(format!("g{n:02}")).pause("").await.unwrap();
     }
     w.enqueue(task("a").group("g20")).await;
-    let found = problems(w).await;
-    assert!(found.len() == 1 && found[0].starts_with("The group \"g20\" of default has been paused"), "{found:?}");
+    assert_eq!(findings(w).await, [("note", "The group \"g20\" is paused in default.".to_owned())]);
 
     let first = open(w, QUEUE_PAGE).await;
     let second = first.follow("Next groups").await;
@@ -64,10 +63,10 @@ async fn a_mistyped_group_and_the_effects_of_a_pause_are_shown(w: &World) {
     let page = open(w, QUEUE_PAGE).await.press("Pause the group", &[("group", "ctl ")]).await;
     page.shows("\"ctl \"").shows("no queued tasks; check its name");
     let task_page = format!("/task?id={id}");
-    open(w, &task_page).await.shows("It is ready for a worker.");
+    assert!(!open(w, &task_page).await.html.contains("Waits because"));
 
     page.press("Pause the group", &[("group", "ctl")]).await;
-    open(w, &task_page).await.shows("but its group is paused.");
+    open(w, &task_page).await.has("Waits because", "its group is paused");
     w.set_limits(LimitChanges::new().depth(1)).await;
     open(w, "/overview").await.shows("default is full and rejects new tasks.");
 }

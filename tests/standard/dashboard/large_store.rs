@@ -146,10 +146,10 @@ async fn redis_with_a_million_tasks() {
 async fn recent_dead_letters_are_counted_exactly_if_only_old_ones_are_unread() {
     let w = &World::sqlite().await;
     fail_many(w, 1001, || task("charge"), "timed out").await;
-    without_time_limits(open(w, "/failures")).await.shows("At least 1,000 tasks failed.");
+    without_time_limits(open(w, "/failures")).await.has("Dead letters", "1,000+");
 
     w.advance(9 * HOUR);
     fail_many(w, 3, || task("refund"), "declined").await;
-    without_time_limits(open(w, "/failures")).await.shows("3 refund tasks").shows("97+ charge tasks");
+    without_time_limits(open(w, "/failures")).await.shows("TaskrefundDead letters3First").has("Dead letters", "97+");
     assert!(!open(w, "/failures").await.html.contains("997+"), "only one page of old dead letters is read");
 }

@@ -8,6 +8,7 @@ mod groups;
 mod large_store;
 mod pages;
 mod problems;
+mod quiet;
 mod remedies;
 mod requeue;
 mod workflows;
@@ -98,7 +99,26 @@ impl Page {
     }
 
     fn headline(&self) -> String {
-        text(between(&self.html, "<h1>", "</h1>").next().expect("a headline")).trim().to_owned()
+        text(&format!("<{}", between(&self.html, "<h1", "</h1>").next().expect("a headline"))).trim().to_owned()
+    }
+
+    /// Checks that the page has a field with this label, and that its value begins with a text.
+    #[track_caller]
+    pub(crate) fn has(&self, label: &str, value: &str) -> &Self {
+        let values = Vec::from_iter(between(&self.html, &format!("<dt>{label}</dt>"), "</dd>").map(text));
+        assert!(
+            values.iter().any(|own| own.starts_with(value)),
+            "no {label} {value:?} on {}: {}",
+            self.path,
+            text(&self.html)
+        );
+        self
+    }
+
+    /// Returns true if anything on the page is red. These are the classes with which `dtq.css` uses that colour.
+    fn is_red(&self) -> bool {
+        let mut classes = between(&self.html, " class=\"", "\"").flat_map(str::split_whitespace);
+        classes.any(|class| ["bad", "failing", "alarming"].contains(&class)) || self.html.contains("Failures <b>")
     }
 
     #[track_caller]

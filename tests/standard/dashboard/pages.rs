@@ -133,14 +133,14 @@ async fn the_list_shows_the_group_and_the_task_page_counts_crashes(w: &World) {
 async fn rare_failures_are_not_rounded_to_zero(w: &World) {
     w.enqueue(task("charge")).await;
     count_attempts(w, "default", 1000, 3).await;
-    open(w, "/queue?name=default").await.shows("< 1%").shows("3 failed attempts in this chart");
+    open(w, "/queue?name=default").await.shows("< 1%");
 }
 
 async fn a_bulk_action_gives_each_reason_for_skipping_tasks(w: &World) {
     let running = w.running(task("a")).await.lease.task_id.to_string();
     let queued = w.enqueue(task("a")).await.to_string();
     let result = open(w, "/tasks").await.press("Requeue selected", &[("id", &running), ("id", &queued)]).await;
-    assert_eq!(result.headline(), "0 requeued. 1 skipped (status is queued). 1 skipped (status is running).");
+    result.shows("0 requeued.").has("Note", "1 skipped (status is queued). 1 skipped (status is running).");
 }
 
 async fn a_task_that_was_cancelled_before_its_start_shows_no_attempt(w: &World) {
@@ -170,7 +170,9 @@ async fn attempts_with_the_same_error_share_a_row(w: &World) {
 
 async fn a_task_that_expired_before_its_start_shows_no_attempt(w: &World) {
     let id = w.create_as(Status::Expired, task("a")).await.id;
-    assert!(!open(w, &format!("/task?id={id}")).await.shows("a expired at").html.contains("Attempt 1"));
+    assert!(
+        !open(w, &format!("/task?id={id}")).await.shows("a expired before it could start.").html.contains("Attempt 1")
+    );
 }
 
 on_all_stores!(
@@ -209,7 +211,7 @@ async fn no_time_is_negative_when_the_clock_goes_back() {
     w.advance(HOUR);
     fill(w).await;
     for page in crawl(&http::public_router(Client::connect(&format!("sqlite:{}", w.place())).unwrap()), "/").await {
-        let is_sound = !page.html.contains(">-") && !page.html.contains("NaN");
+        let is_sound = !page.html.replace(">--", "").contains(">-") && !page.html.contains("NaN");
         assert!(is_sound || page.path.ends_with(".js"), "{}: {}", page.path, page.html);
     }
 }

@@ -22,23 +22,36 @@ async fn minutes(w: &World, count: usize, succeeded: u64, failed: u64) {
     }
 }
 
-/// Returns the problems on the overview, after checking that `doctor` has the same in the same order. Leaves out that
-/// the servers of the tests have no append-only file.
-pub(super) async fn problems(w: &World) -> Vec<String> {
+/// Returns the levels and the headlines of the findings on the overview, after checking that `doctor` has the same in the
+/// same order, and that the metrics count the same problems. Leaves out that the servers of the tests have no
+/// append-only file.
+pub(super) async fn findings(w: &World) -> Vec<(&'static str, String)> {
     let page = open(w, "/overview?problems=all").await;
-    let doctor = open(w, "/api/v1/doctor").await;
-    let sections = between(&page.html, "<section class=\"problem ", "</b>").filter(|section| !section.starts_with('"'));
-    let mut headlines: Vec<_> = sections.map(text).collect();
-    let doctor: serde_json::Value = serde_json::from_str(&doctor.html).unwrap();
-    let wrong: Vec<_> =
-        doctor["items"].as_array().unwrap().iter().filter(|finding| finding["level"] == "problem").collect();
-    let is_same = wrong
-        .iter()
-        .zip(&headlines)
-        .all(|(finding, headline)| finding["message"].as_str().unwrap().starts_with(headline));
-    assert!(is_same && wrong.len() == headlines.len(), "{headlines:?} {wrong:?}");
-    headlines.retain(|headline| !headline.starts_with("The store needs attention"));
-    headlines
+    let headings = between(&page.html, "<h1 class=\"", "</h1>").chain(between(&page.html, "<h2 class=\"", "</h2>"));
+    let level = |colour| [("bad", "problem"), ("warn", "warning"), ("", "note")].into_iter().find(|it| it.0 == colour);
+    let headings = headings.map(|html| html.split_once("\">").unwrap());
+    let mut found = Vec::from_iter(headings.map(|(colour, html)| (level(colour).unwrap().1, text(html))));
+    found.retain(|(_, headline)| !["No problems.", "No tasks yet."].contains(&headline.as_str()));
+
+    let doctor: serde_json::Value = serde_json::from_str(&open(w, "/api/v1/doctor").await.html).unwrap();
+    let results = doctor["items"].as_array().unwrap().iter();
+    let results = results.filter(|result| result["remedy"].is_string() || result["check"] == "handled");
+    let results = results.map(|result| (result["level"].as_str().unwrap(), result["message"].as_str().unwrap().into()));
+    // The dashboard reads fewer tasks.
+    let exact = found.iter().map(|(level, headline)| (*level, headline.trim_start_matches("At least ").to_owned()));
+    assert_eq!(Vec::from_iter(exact), Vec::from_iter(results));
+
+    let metrics = open(w, "/metrics/fleet").await.html;
+    let counts = metrics.lines().filter(|line| line.starts_with("dtq_problems{"));
+    let count: usize = counts.map(|line| line.rsplit_once(' ').unwrap().1.parse::<usize>().unwrap()).sum();
+    assert_eq!(count, found.iter().filter(|(level, _)| *level == "problem").count(), "{metrics}");
+    found.retain(|(_, headline)| headline != "The store is at risk.");
+    found
+}
+
+/// Returns the headlines of the problems and the warnings.
+pub(super) async fn problems(w: &World) -> Vec<String> {
+    findings(w).await.into_iter().filter(|(level, _)| *level != "note").map(|(_, headline)| headline).collect()
 }
 
 /// Moves the clock to the start of an interval of a task's time series, and returns that minute.
@@ -63,21 +76,21 @@ async fn an_incident_is_followed_from_its_start_to_the_requeue(w: &World) {
     fail_many(w, 1, || task("charge"), "declined").await;
     assert_eq!(problems(w).await, ["Several tasks are failing in default."]);
     let page = open(w, "/").await;
-    page.shows("9 are dead letters.").shows("timed out after # s in 9 charge and refund tasks");
-    page.shows(&format!("First seen{start}"));
+    page.has("Dead letters", "9").has("Error", "timed out after 60 s").has("Task", "charge and refund");
+    page.has("First seen", &start);
     assert!(!page.html.contains("roll back"), "no other version ever ran");
-    page.follow("Open latest failure").await.shows(&latest.to_string());
+    page.follow(&latest.to_string()).await.shows("charge failed permanently.");
 
     next_minute(w);
     succeed(w, 5, || task("charge")).await;
     assert_eq!(problems(w).await, ["9 dead letters are left in default."]);
     w.advance(3 * HOUR);
-    open(w, "/").await.shows("has stopped").press("Requeue one", &[]).await.shows("charge is queued.");
+    open(w, "/").await.press("Requeue one", &[]).await.shows("charge is queued.");
     assert_eq!(open(w, "/").await.press("Requeue 8", &[]).await.headline(), "8 requeued.");
     let later = w.claim_one().await;
     w.fail(&later).await;
     assert_eq!(problems(w).await, [""; 0]);
-    open(w, "/failures").await.shows("oldtimed out after # s");
+    open(w, "/failures").await.shows("old in defaultErrortimed out after 90 s");
 }
 
 async fn occasional_dead_letters_are_no_problem(w: &World) {
@@ -85,7 +98,7 @@ async fn occasional_dead_letters_are_no_problem(w: &World) {
     fail_many(w, 9, || task("charge"), "declined").await;
     count_attempts(w, "default", 300, 9).await;
     assert_eq!(problems(w).await, [""; 0]);
-    open(w, "/failures").await.shows("minordeclined").shows("9 are dead letters");
+    open(w, "/failures").await.shows("minor in default").has("Dead letters", "9");
 }
 
 async fn the_axis_contains_the_start_of_a_long_incident(w: &World) {
@@ -96,10 +109,10 @@ async fn the_axis_contains_the_start_of_a_long_incident(w: &World) {
     }
     w.advance(90 * MINUTE);
     let page = open(w, "/").await;
-    page.shows(&format!("failing task since {start}")).shows("not yet in 5 charge tasks");
+    page.has("First seen", &start).has("Error", "not yet").has("To be retried", "5");
     assert!(page.html.contains("aria-current=\"true\">8 h"));
     fail_many(w, 1, || task("other"), "unrelated").await;
-    open(w, "/").await.shows("not yet in 5 charge tasks");
+    open(w, "/").await.has("Error", "not yet").has("To be retried", "5");
 }
 
 async fn a_growing_backlog_is_a_problem_and_a_shrinking_one_is_not(w: &World) {
@@ -118,8 +131,7 @@ async fn a_growing_backlog_is_a_problem_and_a_shrinking_one_is_not(w: &World) {
         }
         sample_queues(&*w.store()).await.unwrap();
     }
-    let headline = open(w, "/queue?name=default").await.headline();
-    assert_eq!(headline, "default is catching up. The backlog will clear in about 8 min.");
+    open(w, "/queue?name=default").await.shows("default is catching up.").has("Time left", "8 min");
 }
 
 async fn a_backlog_that_grew_during_a_pause_is_no_problem(w: &World) {
@@ -155,14 +167,14 @@ async fn problems_come_in_the_order_of_their_urgency(w: &World) {
     w.advance(2 * HOUR + 10 * MINUTE);
     let expected = [
         "No worker is serving reports.",
-        &format!("mails has been paused since {since}"),
-        "No worker can run the task charge_v2.",
-        "1 task in default has been running for over 2 h.",
+        "No worker can run charge_v2 in default.",
         "The schedule nightly is 2 h late.",
-        "Versions 1 and 2 have both been running for 2 h.",
+        "mails is paused.",
+        "charge is slow in default.",
+        "A deployment has not finished.",
     ];
     assert_eq!(problems(w).await, expected);
-    open(w, "/").await.shows("by ben: “provider is down”. 0 tasks are waiting.").shows(" more problem");
+    open(w, "/").await.has("Since", &format!("{since} by ben: “provider is down”")).shows(" more");
 }
 
 async fn one_failing_task_is_found_in_a_busy_queue(w: &World) {
@@ -171,8 +183,8 @@ async fn one_failing_task_is_found_in_a_busy_queue(w: &World) {
     count_attempts(w, "default", 300, 0).await;
     let failed = Measurement::Counts([("resize".into(), with!(AttemptCounts::default(), failed = 9))].into());
     w.store().add_to_series(&queue("default"), failed).await.unwrap();
-    assert_eq!(problems(w).await, ["The task resize is failing in default."]);
-    open(w, "/").await.follow("Open latest failure").await.shows("no such format");
+    assert_eq!(problems(w).await, ["resize is failing in default."]);
+    open(w, "/").await.has("Error", "no such format");
 }
 
 async fn expiring_tasks_are_a_problem(w: &World) {
@@ -193,7 +205,7 @@ async fn tasks_that_wait_beside_idle_workers_are_a_problem(w: &World) {
 
     w.advance(2 * MINUTE);
     assert_eq!(problems(w).await, ["Tasks in default are not starting."]);
-    open(w, "/").await.shows("1 worker is idle (for example, w1");
+    open(w, "/").await.has("Idle worker", "w1");
 
     w.heartbeat(with!(info("w1"), running = 1), ALIVE).await;
     assert_eq!(problems(w).await, [""; 0], "the worker is busy with another queue");
@@ -209,7 +221,7 @@ async fn a_held_group_is_a_problem_until_its_dead_letter_is_requeued(w: &World) 
     assert_eq!(problems(w).await, ["1 ordered group is held in default."]);
     let dead_letter = ids[0].to_string();
     let overview = open(w, "/").await;
-    overview.shows("with 2 tasks behind it").follow("Open dead letter").await.shows(&dead_letter);
+    overview.has("Tasks behind it", "2").follow(&dead_letter).await.shows("hook failed permanently.");
     open(w, "/queue?name=default").await.shows("Held group").follow("acme").await.shows(&dead_letter);
     open(w, &format!("/task?id={}", ids[1])).await.shows("the earlier tasks of its group");
 
@@ -245,7 +257,7 @@ async fn a_version_is_named_only_if_its_workers_had_the_error(w: &World) {
         deploy(w, "w1", version).await;
         let page = open(w, "/").await;
         page.shows("is failing in default.");
-        assert_eq!(page.html.contains("only on the new version v2"), is_named);
+        assert_eq!(page.html.contains("only v2, since"), is_named);
         assert_eq!(page.html.contains("roll back"), is_named);
     }
 }
@@ -258,7 +270,7 @@ async fn a_version_is_named_although_its_first_dead_letters_are_not_read(w: &Wor
     fail_many(w, 5, || task("charge"), "panicked").await;
     minutes(w, 30, 0, 40).await;
     fail_many(w, 1000, || task("charge"), "panicked").await;
-    open(w, "/").await.shows("Version v2 is failing").shows("min after version v2 started");
+    open(w, "/").await.shows("Version v2 is failing").has("Version", "only v2");
 }
 
 async fn an_outage_is_over_when_calls_succeed_and_not_when_it_is_silent(w: &World) {
@@ -268,10 +280,10 @@ async fn an_outage_is_over_when_calls_succeed_and_not_when_it_is_silent(w: &Worl
     }
     count_attempts(w, "default", 0, 50).await;
     w.advance(10 * MINUTE);
-    open(w, "/").await.shows("The task charge is failing").shows("The last failure was at").shows("10 min ago");
+    open(w, "/").await.shows("charge is failing").has("Last seen", "10 min ago");
 
     succeed(w, 1, || task("charge")).await;
-    assert_eq!(problems(w).await, ["The task charge is failing in default."]);
+    assert_eq!(problems(w).await, ["charge is failing in default."]);
     succeed(w, 4, || task("charge")).await;
     assert_eq!(problems(w).await, ["5 tasks are still waiting for a retry in default."]);
 }
@@ -281,7 +293,7 @@ async fn a_task_with_rare_retries_becomes_a_problem(w: &World) {
     w.retry(&w.running(task("charge")).await, 3 * HOUR).await;
     assert_eq!(problems(w).await, [""; 0]);
     w.advance(2 * HOUR + MINUTE);
-    assert_eq!(problems(w).await, ["A task in default has been failing for 2 h."]);
+    assert_eq!(problems(w).await, ["charge is failing in default."]);
 }
 
 async fn a_version_on_which_the_task_worked_for_a_few_seconds_is_not_named(w: &World) {
@@ -294,7 +306,7 @@ async fn a_version_on_which_the_task_worked_for_a_few_seconds_is_not_named(w: &W
     minutes(w, 1, 10, 20).await;
     fail_many(w, 5, || task("charge"), "503").await;
     let page = open(w, "/").await;
-    page.shows("The task charge is failing in default.");
+    page.shows("charge is failing in default.");
     assert!(!page.html.contains("roll back"));
 }
 
@@ -336,13 +348,10 @@ on_all_stores!(
 async fn a_store_without_problems_has_a_summary() {
     let w = &World::sqlite().await;
     w.heartbeat(info("w1"), ALIVE).await;
-    assert_eq!(open(w, "/").await.headline(), "No tasks yet. 1 worker is ready.");
+    open(w, "/").await.shows("No tasks yet.").has("Workers", "1");
     w.enqueue(task("charge")).await;
     minutes(w, 2, 600, 0).await;
-    assert_eq!(
-        open(w, "/").await.headline(),
-        "No problems. 1 worker, 1 queue, 1,200 tasks succeeded in the last hour."
-    );
+    open(w, "/").await.shows("No problems.").has("Succeeded in the last hour", "1,200");
 }
 
 #[tokio::test]
@@ -358,7 +367,7 @@ async fn a_queue_can_be_paused_on_a_full_server() {
     w.enqueue(task("charge")).await;
     let w = &w.reopened().await;
     w.server().command::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
-    open(w, "/queue?name=default").await.press("Pause default", &[]).await.shows("default has been paused");
+    open(w, "/queue?name=default").await.press("Pause default", &[]).await.shows("default is paused.");
 }
 
 #[tokio::test]

@@ -10,10 +10,10 @@ async fn assert_remedy(client: Client, problem: &str, remedy: &str) {
     let (doctor, overview) = tokio::join!(get(&site, "/api/v1/doctor"), get(&site, "/overview"));
     let report: serde_json::Value = serde_json::from_str(&doctor.html).unwrap();
     let results = report["items"].as_array().unwrap();
-    let result = results.iter().find(|result| result["message"].as_str().unwrap().contains(problem));
+    let result = results.iter().find(|result| format!("{} {}", result["message"], result["facts"]).contains(problem));
     let found = result.and_then(|result| result["remedy"].as_str()).unwrap_or_default();
     assert!(found.contains(remedy), "{report}");
-    overview.shows(problem).shows(remedy);
+    overview.shows(problem).shows(&remedy.replace('`', ""));
 }
 
 async fn a_store_on_which_no_worker_can_start(w: &World) {
@@ -50,7 +50,7 @@ async fn a_file_that_can_lose_commits() {
     let dir = temp_dir();
     let options = SqliteOptions::default().synchronous(Synchronous::Normal);
     let client = Client::sqlite(dir.path().join("tasks.db"), options).unwrap();
-    assert_remedy(client, "The store needs attention", "Synchronous::Full").await;
+    assert_remedy(client, "The store is at risk", "Synchronous::Full").await;
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ async fn a_row_of_failures_requeues_only_what_it_showed(w: &World) {
     fail_many(w, 2, || task("charge"), "order 17: timed out twice").await;
     fail_many(w, 1, || task("refund"), "order 18: declined").await;
     let page = open(w, "/failures").await;
-    assert_eq!(page.headline(), "6 tasks failed.");
+    page.has("Dead letters", "3").has("Dead letters", "2").has("Dead letters", "1");
     w.advance(MINUTE);
     fail_many(w, 4, || task("charge"), "order 19: timed out").await;
     let future = w.now().plus(HOUR).as_millis().to_string();
@@ -37,7 +37,7 @@ async fn a_task_is_requeued_with_every_digit_of_another_payload(w: &World) {
         .shows("ann requeued 1 task in default: “corrected”");
     assert_eq!(w.record(&id).await.payload, payload);
     page.press("Requeue", &[]).await.shows("nothing changed: its status is queued");
-    ready.press("Cancel task", &[("reason", "ordered twice")]).await.shows("a was cancelled at").shows("ordered twice");
+    ready.press("Cancel task", &[("reason", "ordered twice")]).await.shows("a was cancelled.").shows("ordered twice");
 }
 
 async fn a_refused_requeue_offers_force(w: &World) {
@@ -51,7 +51,7 @@ async fn a_refused_requeue_offers_force(w: &World) {
 async fn a_bulk_requeue_offers_force_for_the_workflows_that_it_has_refused(w: &World) {
     let id = refunded_order(w).await;
     let question = open(w, "/tasks?filter=status:dead_lettered").await.press("Requeue all", &[]).await;
-    question.shows("0 requeued. 1 skipped (needs force).").shows("it has started sample_refund");
+    question.shows("0 requeued.").has("Note", "1 skipped (needs force).").shows("it has started sample_refund");
     assert_eq!(question.press(FORCE, &[]).await.headline(), "1 requeued.");
     assert_eq!(w.status(&id).await, Status::Queued);
 }

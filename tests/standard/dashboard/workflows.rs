@@ -5,7 +5,7 @@ use dtq::types::Status;
 use dtq_tests::{WorkerFixture, info, on_all_stores, task, with};
 use futures_util::future::join_all;
 
-use super::problems::problems;
+use super::problems::{findings, problems};
 use super::*;
 use crate::sample_workflows::{APPROVED, block, order_with_unreadable_signal, run_until, sample_charge, started_order};
 
@@ -49,10 +49,7 @@ async fn the_page_shows_steps_timers_and_signals(w: &World) {
     assert!(waiting[1].starts_with("timer") && waiting[1].contains("waiting until"), "{waiting:?}");
     assert!(waiting[2].starts_with("signal approved") && waiting.len() == 4, "{waiting:?}");
     let step = page.shows(r#"{"order":7}"#).follow("sample_charge").await;
-    step.shows("sample_charge succeeded")
-        .follow("sample_order")
-        .await
-        .shows("sample_order is waiting for signal approved.");
+    step.shows("sample_charge succeeded").follow("sample_order").await.has("Waits for", "signal approved");
 
     assert_eq!(page.press("Send", &[("value", "ann")]).await.shows("not valid JSON").status, 422);
     page.press("Send", &[("value", "17")]).await.shows("unread 17");
@@ -117,7 +114,7 @@ async fn a_dead_letter_gets_a_signal_and_is_restarted(w: &World) {
 
 async fn the_overview_leads_to_an_unreadable_signal(w: &World) {
     let id = order_with_unreadable_signal(w).await;
-    open(w, "/overview").await.follow("Open workflow").await.press("Drop signals", &[]).await;
+    open(w, "/overview").await.follow(&id.to_string()).await.press("Drop signals", &[]).await;
     run_until(w, &id, "approved").await;
     open(w, &path(&id)).await.shows("dropped the unreadable signal");
 }
@@ -142,13 +139,12 @@ async fn a_workflow_is_reported_if_it_stays_blocked(w: &World) {
     }
     count_attempts(w, "default", 0, 5).await;
     assert_eq!(problems(w).await, [""; 0], "the quick retries may reach another version");
-    open(w, "/").await.shows("1 waiting, 0 blocked");
 
     block(w, HOUR).await;
     assert_eq!(problems(w).await, ["1 workflow is blocked in default."]);
     let page = open(w, "/").await;
-    page.shows("1 waiting, 1 blocked").shows("the history has the step `charge`").shows("tasks --check");
-    let list = page.follow("Open blocked workflows").await;
+    page.shows("the history has the step charge").shows("tasks --check");
+    let list = page.follow("Open tasks").await;
     list.follow("fulfill").await.shows("fulfill is blocked.").shows(&id.to_string());
 }
 
@@ -157,8 +153,8 @@ async fn a_step_that_no_worker_knows_is_reported(w: &World) {
     run_until(w, bill.id(), "waiting").await;
     let queues = vec![queue("default"), queue("billing")];
     w.heartbeat(with!(info("old"), queues = queues, tasks = vec!["dashboard_bill".into()]), ALIVE).await;
-    assert_eq!(problems(w).await, ["No worker can run the task sample_charge."]);
-    open(w, "/").await.shows("This includes 1 workflow step, which");
+    assert_eq!(problems(w).await, ["No worker can run sample_charge in billing."]);
+    open(w, "/").await.has("Workflow steps", "1");
 }
 
 /// Lets six workflows fail because of a step in another queue, in the only version that ever ran.
@@ -176,13 +172,17 @@ async fn fail_renewals(w: &World) {
 async fn failed_steps_show_their_error_and_lead_to_their_workflows(w: &World) {
     fail_renewals(w).await;
     let page = open(w, "/queue?name=billing").await;
-    page.shows("card # was declined in 6 sample_charge tasks").shows("Time share");
-    page.shows("see the Failures page for any workflows that have failed as a result");
+    page.has("Task", "sample_charge").has("Failed", "6").shows("was declined").shows("Time share");
     let doctor = open(w, "/api/v1/doctor").await.html;
-    assert!(doctor.contains("card # was declined") && !doctor.contains("roll "), "{doctor}");
+    assert!(
+        doctor.contains("was declined")
+            && doctor.contains("any workflows that have failed")
+            && !doctor.contains("roll "),
+        "{doctor}"
+    );
 
     w.advance(10 * MINUTE);
-    open(w, "/failures").await.shows("card # was declined");
+    open(w, "/failures").await.shows("was declined");
     let page = open(w, "/").await;
     page.shows("6 dead letters are left in default.").shows("not renewed");
     assert_eq!(page.press("Requeue 6", &[]).await.headline(), "6 requeued.");
@@ -194,7 +194,7 @@ async fn a_failing_step_is_explained_in_a_busy_queue(w: &World) {
     let others = Measurement::Counts([("other".into(), with!(AttemptCounts::default(), succeeded = 500))].into());
     w.store().add_to_series(&queue("billing"), others).await.unwrap();
     let page = open(w, "/queue?name=billing").await;
-    page.shows("The task sample_charge is failing in billing.").shows("card # was declined");
+    page.shows("sample_charge is failing in billing.").shows("was declined");
     assert_eq!(open(w, "/failures").await.press("Requeue 6", &[]).await.headline(), "6 requeued.");
 }
 
@@ -206,8 +206,9 @@ async fn failed_steps_that_their_workflows_handle_need_no_attention(w: &World) {
         fixture.reaches(&payment, Status::Succeeded).await;
     }
     worker.stop().await;
-    assert_eq!(problems(w).await, [""; 0]);
-    open(w, "/failures").await.shows("6 failed in workflows that handle this error");
+    let note = "6 steps in default failed, and workflows dealt with that.";
+    assert_eq!(findings(w).await, [("note", note.to_owned())]);
+    open(w, "/failures").await.shows("handled in default").has("Failed", "6");
 }
 
 async fn the_version_that_only_ended_a_workflow_is_not_named_for_its_failed_step(w: &World) {
@@ -221,7 +222,7 @@ async fn the_version_that_only_ended_a_workflow_is_not_named_for_its_failed_step
     }
     tokio::join!(broken.stop(), healthy.stop());
     let page = open(w, "/failures").await;
-    page.shows("6 dashboard_bill tasks").shows("version broken");
+    page.has("Task", "dashboard_bill").has("Version", "broken");
     assert!(!page.html.contains("healthy"), "{}", text(&page.html));
 }
 

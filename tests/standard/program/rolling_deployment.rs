@@ -111,9 +111,9 @@ async fn tasks_that_no_live_worker_knows_are_shown_with_their_age(w: &World) {
     let handle = enqueue::<u64>(&fixture, "added", json!({ "n": 1 })).await;
     old_workers_have_looked(&fixture).await;
     let shown = |command: &str| run_command(&fixture, OLD, &[command]).out;
-    for command in ["doctor", "status"] {
+    for (command, words) in [("doctor", "No worker can run"), ("status", "no live worker")] {
         let shown = shown(command);
-        assert!(shown.contains("no live worker") && shown.contains("added (1 task, oldest "), "{shown}");
+        assert!(shown.contains(words) && shown.contains("added (1 task, oldest "), "{shown}");
     }
     let listed = shown("list");
     let line = listed.lines().find(|line| line.contains(" added ")).unwrap();

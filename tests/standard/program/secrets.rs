@@ -323,7 +323,7 @@ async fn tasks_wait_for_a_worker_that_has_their_key(w: &World) {
         Some(service.dtq(&["doctor"]).out).filter(|report| report.contains("1 task is waiting for an encryption key"))
     });
     let report = report.await;
-    assert!(report.contains(r#"the encryption key \"new\""#), "{report}");
+    assert!(report.contains(r#"the encryption key "new""#), "{report}");
     service.check_front_ends(&worker).await;
     worker.stop().await;
 

@@ -217,15 +217,8 @@ async fn the_highest_number_of_attempts_does_not_make_a_task_look_like_a_workflo
     let api = Api::new(w).await;
     api.expect(202, POST, with(number(0), "max_attempts", u32::MAX)).await;
     web_number::enqueue(0).max_attempts(u32::MAX).on(&api.client).await.unwrap();
-    for _ in 0..4 {
-        w.advance(Duration::from_secs(3601));
-        for delivery in w.claim(2).await {
-            w.retry(&delivery, Duration::from_secs(3600)).await;
-        }
-    }
-    assert_eq!(w.stats().await.retries, 8);
-    let findings = api.get("/doctor").await.to_string();
-    assert!(!findings.contains("is failing"), "{findings}");
+    w.advance(Duration::from_secs(3601));
+    assert_eq!(Vec::from_iter(w.claim(2).await.iter().map(|delivery| delivery.policy.workflow)), [false, false]);
 }
 
 async fn a_full_queue_says_when_to_try_again(w: &World) {

@@ -205,13 +205,15 @@ pub struct StoreWarning {
     pub message: String,
     /// What to do about it.
     pub remedy: String,
+    /// True if work is stalled because of it, and not only at risk.
+    pub stalls_work: bool,
 }
 
 impl StoreWarning {
     /// Creates a warning.
     #[doc(hidden)]
     pub fn new(message: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { message: message.into(), remedy: remedy.into() }
+        Self { message: message.into(), remedy: remedy.into(), stalls_work: false }
     }
 }
 

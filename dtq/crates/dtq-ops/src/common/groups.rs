@@ -8,7 +8,7 @@ use dtq_core::types::{
     GroupLimits, GroupOverride, LimitChanges, PausedGroup, QueueLimits, QueuedGroup, Rate, Record, Status, TaskLimit,
     Timestamp,
 };
-use dtq_runtime::{Client, Group, Queue};
+use dtq_runtime::{Client, Queue};
 
 use super::overview::read_each;
 use crate::text::phrases::{group_limits, time_of_day};
@@ -122,16 +122,16 @@ pub(crate) fn busiest(limits: &QueueLimits) -> Vec<(&TaskLimit, &QueuedGroup)> {
     groups
 }
 
-/// The queued tasks that overrides apply to. Covers the busiest groups, and those that have been paused longest.
+/// The queued tasks that a pause or a group limit applies to. Covers the busiest groups, and those that have been paused longest.
 pub(crate) struct GroupBacklogs {
     pub(crate) paused: Vec<PausedGroup>,
     /// Sorted by the number of queued tasks, largest first.
     pub(crate) limited: Vec<LimitedGroup>,
 }
 
-/// The queued tasks of one name, in a group that has its own limits and is not paused.
+/// The queued tasks of one name, in a group that has limits and is not paused.
 pub(crate) struct LimitedGroup {
-    /// The limits that an operator has set for the group.
+    /// The limits that an operator has set for the group, if any.
     pub(crate) own: GroupOverride,
     pub(crate) task: String,
     pub(crate) queued: u64,
@@ -143,17 +143,14 @@ impl GroupBacklogs {
     pub(crate) async fn read(queue: &Queue, limits: &QueueLimits) -> Result<Self, StoreError> {
         let mut backlogs = Self { paused: limits.paused_groups.clone(), limited: Vec::new() };
         // If all overridden groups are among the listed paused ones, there is nothing more to read.
-        if limits.overridden_group_count == backlogs.paused.len() as u64 {
-            return Ok(backlogs);
-        }
-
+        let has_other_overrides = limits.overridden_group_count > backlogs.paused.len() as u64;
         let mut groups = busiest(limits);
         groups.retain(|(_, listed)| !backlogs.is_paused(&listed.group));
-        let handles: Vec<_> = groups.iter().map(|(_, listed)| queue.group(&listed.group)).collect();
-        let overrides = read_each(&handles, Group::overrides).await;
-        for ((task, listed), own) in groups.into_iter().zip(overrides) {
-            let Some(own) = own? else { continue };
-            backlogs.add(own, task, listed.queued, limits);
+        let overrides = read_each(&groups, async |(_, listed)| {
+            if has_other_overrides { override_of(queue, &listed.group).await } else { Ok(GroupOverride::default()) }
+        });
+        for ((task, listed), own) in groups.iter().zip(overrides.await) {
+            backlogs.add(own?, task, listed.queued, limits);
         }
         Ok(backlogs)
     }
@@ -179,9 +176,10 @@ impl GroupBacklogs {
         self.paused_or(LimitedGroup::is_stopped)
     }
 
-    /// Returns the number of tasks that an operator has stopped or slowed down.
-    pub(crate) fn restricted(&self) -> u64 {
-        self.paused_or(LimitedGroup::is_slowed)
+    /// Returns the number of tasks that an operator has stopped or slowed down, and optionally those with a declared
+    /// limit.
+    pub(crate) fn restricted(&self, includes_declared: bool) -> u64 {
+        self.paused_or(if includes_declared { |group| group.effective.has_any() } else { LimitedGroup::is_slowed })
     }
 
     fn paused_or(&self, counts: fn(&LimitedGroup) -> bool) -> u64 {

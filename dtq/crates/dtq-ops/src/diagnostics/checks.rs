@@ -8,7 +8,7 @@ use super::finding::{Finding, Kind};
 use super::{outbox, queues, store, workers};
 use crate::common::overview::{Overview, read_each};
 
-/// Returns all problems, the most urgent first. Returns an error if the store does not reply.
+/// Returns all findings, the most urgent first. Returns an error if the store does not reply.
 pub(crate) async fn find(
     client: &Client,
     overview: &Overview,
@@ -31,7 +31,7 @@ pub(crate) async fn find(
     if rejects_all_writes(&found) {
         found.retain(|finding| !finding.kind.blames_workers());
     }
-    found.sort_by_key(|finding| (finding.kind, finding.error.as_ref().map(CommonError::urgency)));
+    found.sort_by_key(|finding| (finding.level, finding.kind, finding.error.as_ref().map(CommonError::urgency)));
     Ok(found)
 }
 

@@ -1,42 +1,37 @@
 //! The report of `doctor`: all problems with their remedies, and what is in order.
 
 use dtq_core::store::{StoreError, StoreInfo};
-use dtq_core::types::{Timestamp, WorkerInfo};
+use dtq_core::types::{TaskId, WorkerInfo};
 use dtq_runtime::client::Client;
 
 use super::failures::Failures;
-use super::finding::{Finding, Kind};
+use super::finding::{Fact, Finding, Level};
 use super::{checks, store};
 use crate::common::overview::{CheckDepth, Overview, QueueState};
 use crate::text::phrases::count_are;
-
-/// `ok` and `note` need no action. A `problem` has a remedy.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Level {
-    /// No problem.
-    Ok,
-    /// Information.
-    Note,
-    /// A problem, with a remedy.
-    Problem,
-}
 
 /// The result of one `doctor` check.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 #[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Check))]
 pub(crate) struct CheckResult {
     pub(crate) level: Level,
-    /// What was checked, such as `store` or `workers`.
+    /// What was checked or found, such as `store` or `no worker`.
     pub(crate) check: &'static str,
     pub(crate) message: String,
+    /// Details for people, such as `{"Queued": "1,204"}`.
+    #[serde(serialize_with = "as_object")]
+    #[cfg_attr(feature = "web", schema(value_type = std::collections::BTreeMap<String, String>))]
+    pub(crate) facts: Vec<Fact>,
     pub(crate) remedy: Option<String>,
+}
+
+fn as_object<S: serde::Serializer>(facts: &[Fact], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_map(facts.iter().cloned())
 }
 
 impl CheckResult {
     fn ok(check: &'static str, message: impl Into<String>) -> Self {
-        Self { level: Level::Ok, check, message: message.into(), remedy: None }
+        Self { level: Level::Ok, check, message: message.into(), facts: Vec::new(), remedy: None }
     }
 
     fn note(check: &'static str, message: impl Into<String>) -> Self {
@@ -85,16 +80,17 @@ async fn check_all(client: &Client, program: &str) -> Result<Vec<CheckResult>, S
     if client.store().transactions().is_none() || !overview.relays.is_empty() {
         results.extend(relays(&overview, &findings));
     }
-    results.extend(findings.iter().map(|finding| problem(finding, program, overview.now())));
+    results.extend(findings.iter().map(|finding| result_of(finding, program)));
     results.extend(queues.iter().filter(|queue| queue.stats.dead_letters > 0).map(|queue| {
         let count = queue.stats.dead_letters;
         let queue = &queue.name;
         let message = format!("{count} in queue {queue:?}: run `{program} failures --queue {queue}` to see the errors");
         CheckResult::note("dead letters", message)
     }));
+    let troubles = findings.iter().filter(|finding| finding.level < Level::Note);
     let healthy = queues
         .iter()
-        .filter(|queue| findings.iter().all(|finding| finding.queue.as_ref() != Some(&queue.name)))
+        .filter(|queue| !troubles.clone().any(|finding| finding.queue.as_ref() == Some(&queue.name)))
         .count();
     if healthy > 0 {
         results.push(CheckResult::ok("queues", format!("{healthy} healthy")));
@@ -114,29 +110,12 @@ fn live_workers(overview: &Overview, findings: &[Finding]) -> CheckResult {
     }
 }
 
-fn problem(finding: &Finding, program: &str, now: Timestamp) -> CheckResult {
-    let check = match finding.kind {
-        Kind::RejectedWrites | Kind::DeniedWrites => "writes",
-        Kind::Unavailable | Kind::Unreadable | Kind::Unusable | Kind::Memory | Kind::StoreWarning => "store",
-        Kind::NoWorker | Kind::Full | Kind::Behind | Kind::Paused | Kind::Stopped | Kind::Failed => "queues",
-        Kind::FailingTask | Kind::FailingForLong | Kind::Expiring | Kind::UnknownTask | Kind::LongRunning => "tasks",
-        Kind::FailingGroup | Kind::HeldGroup | Kind::PausedGroup | Kind::StoppedGroup => "groups",
-        Kind::UnfinishedSaga => "sagas",
-        Kind::MissingKey => "secrets",
-        Kind::FailingVersion | Kind::AwaitingRetry | Kind::Undecodable => "tasks",
-        Kind::BlockedWorkflow | Kind::UnreadableSignal => "workflows",
-        Kind::Stalled | Kind::BlockedWorker | Kind::StalledWorker | Kind::MixedVersions => "workers",
-        Kind::LateSchedule => "schedules",
-        Kind::OutboxUnusable | Kind::OutboxFailing | Kind::OutboxBehind | Kind::OutboxSlow => "outbox",
-    };
-    let mut message = format!("{} {}", finding.headline, finding.detail);
-    if let Some(cause) = &finding.cause {
-        message += &format!(" Cause: {:?} in {}. Example: {}.", cause.error, cause.tasks, cause.latest);
-    }
-    if let Some(start) = finding.error.as_ref().and_then(|error| error.describe_start(now)) {
-        message += &format!(" First seen at {start}.");
-    }
-    CheckResult::problem(check, message, finding.remedy(program))
+fn result_of(finding: &Finding, program: &str) -> CheckResult {
+    let mut facts = Vec::from_iter(finding.cause.clone().map(|message| ("Error", message)));
+    facts.extend(finding.facts.iter().cloned());
+    facts.extend(finding.example.as_ref().map(TaskId::to_string).map(|id| ("Example", id)));
+    let result = CheckResult::ok(finding.kind.label(), &finding.headline);
+    CheckResult { level: finding.level, facts, remedy: finding.remedy(program), ..result }
 }
 
 fn relays(overview: &Overview, findings: &[Finding]) -> Option<CheckResult> {

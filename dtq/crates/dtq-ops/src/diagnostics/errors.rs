@@ -6,14 +6,15 @@ use dtq_runtime::client::Client;
 use dtq_runtime::registry::definition::Definition;
 
 use super::failures::{CommonError, ErrorState, Failures, MIN_FAILURES, is_broken};
-use super::finding::{Cause, Finding, Kind};
+use super::finding::{Finding, Kind};
 use crate::common::overview::{Overview, QueueState};
-use crate::text::phrases::{ago, at_least, count, count_are, duration, list, minute, time_of_day};
+use crate::text::phrases::{at_least, count_are, duration, number};
 
 /// How many findings of each kind a queue has at most. The Failures page lists all errors.
 const MAX_REPORTED: usize = 3;
 
-/// Returns a finding for each error of a queue that is failing, or that has left tasks to retry or requeue.
+/// Returns a finding for each error of a queue that is failing, or that has left tasks to retry or requeue. If a task or
+/// a version has several errors, the most urgent one stands for all.
 pub(super) fn find(queue: &QueueState, failures: &Failures, now: Timestamp) -> Vec<Finding> {
     // These have findings with their own remedies.
     let is_reported_elsewhere = |error: &CommonError| {
@@ -23,7 +24,9 @@ pub(super) fn find(queue: &QueueState, failures: &Failures, now: Timestamp) -> V
     let mut found: Vec<Finding> = Vec::new();
     let errors = failures.in_queue(&queue.name).filter(|error| !is_reported_elsewhere(error));
     for finding in errors.filter_map(|error| finding_of(error, now)) {
-        if found.iter().filter(|other| other.kind == finding.kind).count() < MAX_REPORTED {
+        let is_repeat =
+            finding.kind <= Kind::FailingTask && found.iter().any(|other| other.headline == finding.headline);
+        if !is_repeat && found.iter().filter(|other| other.kind == finding.kind).count() < MAX_REPORTED {
             found.push(finding);
         }
     }
@@ -51,69 +54,37 @@ pub(super) async fn unrecorded(
         if !definition.is_unknown && definition.policy.retention >= time {
             continue;
         }
-        let failed = count(counts.failed, "task");
-        let detail = format!("{failed} failed permanently in the last {}, and left no record.", duration(time));
-        let headline = format!("The task {name} is failing in {}.", queue.name);
-        return Ok(Some(Finding::new(Kind::FailingTask, headline, detail)));
+        let finding = Finding::new(Kind::FailingTask, format!("{name} is failing in {}.", queue.name));
+        let failed = format!("{} in the last {}, which left no record", number(counts.failed), duration(time));
+        return Ok(Some(finding.fact("Failed", failed)));
     }
     Ok(None)
 }
 
 fn finding_of(error: &CommonError, now: Timestamp) -> Option<Finding> {
-    let mut finding = match error.state {
-        ErrorState::Failing => failing(error),
-        ErrorState::Recovering if error.retries.count > 0 => awaiting_retry(error, now),
-        ErrorState::Recovering if error.can_requeue => awaiting_requeue(error),
-        // `explain_pauses` covers the paused ones.
-        ErrorState::Recovering | ErrorState::Paused | ErrorState::Minor | ErrorState::Old => return None,
+    let CommonError { queue, retries, dead_letters, .. } = error;
+    let left = |tasks, noun| format!("{}{}", at_least(error.is_partial), count_are(tasks, noun));
+    let (kind, headline) = match (error.state, error.suspected_version()) {
+        (ErrorState::Failing, _) if error.unfinished_saga.is_some() => {
+            (Kind::UnfinishedSaga, format!("A cleanup of a saga has failed in {queue}."))
+        }
+        (ErrorState::Failing, Some(version)) => {
+            (Kind::FailingVersion, format!("Version {version} is failing in {queue}."))
+        }
+        (ErrorState::Failing, None) => match error.only_name() {
+            Some(name) => (Kind::FailingTask, format!("{name} is failing in {queue}.")),
+            None => (Kind::FailingTask, format!("Several tasks are failing in {queue}.")),
+        },
+        (ErrorState::Recovering, _) if error.can_requeue => {
+            (Kind::DeadLetters, format!("{} left in {queue}.", left(dead_letters.count, "dead letter")))
+        }
+        (ErrorState::Recovering, _) if retries.count > 0 => {
+            (Kind::AwaitingRetry, format!("{} still waiting for a retry in {queue}.", left(retries.count, "task")))
+        }
+        _ => return None,
     };
-
-    let blocked = error.describe_blocked();
-    if !blocked.is_empty() {
-        finding.detail += &format!(" This blocks {blocked}.");
-    }
-    if let Some(at) = error.last_failure_at {
-        finding.detail += &format!(" The last failure was at {}, {}.", time_of_day(at), ago(at, now));
-    }
-    finding.cause = Some(Cause::pattern_of(error));
-    finding.group.clone_from(&error.group);
-    finding.error = Some(error.clone());
-    Some(finding)
-}
-
-fn failing(error: &CommonError) -> Finding {
-    let (kind, subject) = if let Some(group) = &error.group {
-        (Kind::FailingGroup, format!("The group {group:?} is"))
-    } else if let Some(version) = error.suspected_version() {
-        (Kind::FailingVersion, format!("Version {version} is"))
-    } else if let Some(name) = error.only_name() {
-        (Kind::FailingTask, format!("The task {name} is"))
-    } else {
-        (Kind::FailingTask, "Several tasks are".to_owned())
-    };
-    let detail = format!("{} failed: {}.", error.describe_tasks(), error.describe_outcomes());
-    Finding::new(kind, format!("{subject} failing in {}.", error.queue), detail)
-}
-
-fn awaiting_retry(error: &CommonError, now: Timestamp) -> Finding {
-    let tasks = count_are(error.retries.count, "task");
-    let headline = format!("{}{tasks} still waiting for a retry in {}.", at_least(error.is_partial), error.queue);
-    let last_due = minute(error.last_due_at.unwrap_or(now), now);
-    let detail =
-        format!("The error of {} seems to be gone, but the last retry is not due until {last_due}.", subject(error));
-    Finding::new(Kind::AwaitingRetry, headline, detail)
-}
-
-fn awaiting_requeue(error: &CommonError) -> Finding {
-    let letters = count_are(error.dead_letters.count, "dead letter");
-    let headline = format!("{}{letters} left in {}.", at_least(error.is_partial), error.queue);
-    Finding::new(Kind::Failed, headline, format!("The error of {} has stopped.", subject(error)))
-}
-
-/// Formats `charge and refund`, or `deliver in the group "acme"`.
-fn subject(error: &CommonError) -> String {
-    let group = error.group.as_ref().map(|group| format!(" in the group {group:?}")).unwrap_or_default();
-    format!("{}{group}", list(&error.names))
+    let finding = Finding::new(kind, headline).caused_by(error);
+    Some(Finding { facts: error.facts(now), error: Some(error.clone()), ..finding })
 }
 
 /// Adds the error of the paused tasks to the finding about their pause, so that the overview still names the cause.
@@ -122,7 +93,7 @@ pub(super) fn explain_pauses(found: &mut [Finding], overview: &Overview, queue: 
         let is_paused_by_it = |error: &&CommonError| match finding.kind {
             // A queue that was paused for another reason usually has a few retries too.
             Kind::Paused => error.count >= MIN_FAILURES,
-            Kind::PausedGroup => error.group == finding.group,
+            Kind::PausedGroup => error.group.as_slice() == finding.groups,
             Kind::Stopped => finding.task.as_ref().is_some_and(|task| error.names.contains(task)),
             _ => false,
         };
@@ -130,12 +101,8 @@ pub(super) fn explain_pauses(found: &mut [Finding], overview: &Overview, queue: 
         let is_harmless = |error: &&CommonError| error.count < MIN_FAILURES || error.is_version_replaced(overview);
         let paused = failures.in_queue(&queue.name).filter(|error| error.state == ErrorState::Paused);
         if let Some(error) = paused.filter(is_paused_by_it).min_by_key(is_harmless) {
-            finding.cause = Some(Cause::pattern_of(error));
-            if error.is_version_replaced(overview) {
-                finding.detail += " The version that had this error has been replaced.";
-            } else {
-                finding.detail += &format!(" Resume only after you {}.", error.repair());
-            }
+            *finding = finding.clone().caused_by(error);
+            finding.reported_remedy = if error.is_version_replaced(overview) { None } else { Some(error.repair()) };
         }
     }
 }
@@ -153,8 +120,7 @@ pub(super) fn postponed(queue: &QueueState, failures: &Failures) -> Vec<Finding>
 
         let tasks = count_are(errors.iter().map(|error| error.unfinished).sum(), "task");
         let headline = format!("{}{tasks} waiting for {awaited} in {}.", at_least(largest.is_partial), queue.name);
-        let finding = Finding::new(kind, headline, "Waiting does not use up attempts.");
-        found.push(Finding { cause: Some(Cause::message_of(largest)), ..finding });
+        found.push(Finding::new(kind, headline).caused_by(largest).fact("Task", largest.describe_names()));
     }
     found
 }

@@ -1,4 +1,4 @@
-//! A problem that a check has found, and its remedy.
+//! What a check has found, how urgent that is, and its remedy.
 
 use dtq_core::types::{ErrorKind, QueueName, TaskId};
 use dtq_runtime::registry::IF_RENAMED;
@@ -7,75 +7,143 @@ use super::failures::{CommonError, ErrorState, Selection};
 use crate::text::phrases::list;
 use crate::text::shell;
 
-/// The kinds of problems, the most urgent first.
+/// How urgent something is. Only a `problem` is red, makes `doctor` fail, and fires an alert.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Level {
+    /// A person must act.
+    Problem,
+    /// Something is unusual, but it is intended, ends by itself, or can wait.
+    Warning,
+    /// Something happens that a healthy service can expect.
+    Note,
+    /// All is well.
+    Ok,
+}
+
+/// The kinds of findings, the most harmful first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
+    // The store does not work.
     /// The store rejects the writes of all its users, for example because its disk is full.
     RejectedWrites,
     /// The store's configuration keeps workers from starting.
     Unusable,
     /// This process cannot write, although workers with other credentials may be able to.
     DeniedWrites,
-    /// One queue of a cluster has an outage.
-    Unavailable,
+    /// Data is damaged, or a node of a cluster is down.
     Unreadable,
+
+    // Work is stalled or owed.
+    /// The store's own check has found something that stalls work, such as a lock.
+    StoreStalled,
     /// The statements of a relay fail.
     OutboxUnusable,
     NoWorker,
     /// A worker reports a stall in its heartbeat.
     StalledWorker,
+    /// Hanging functions use all slots of a worker.
+    BlockedWorker,
     /// Tasks are ready, but idle workers do not start them.
     Stalled,
-    /// An error occurs only on a new version.
-    FailingVersion,
-    /// Many tasks fail with the same error, and neither a version nor a group is to blame.
-    FailingTask,
-    /// An error occurs almost only in one group.
-    FailingGroup,
+    /// A compensation or a final step has failed, or the effect of a step is in doubt.
+    UnfinishedSaga,
     /// Workflows cannot be replayed by the workers that run now.
     BlockedWorkflow,
     /// Workflows have signals that their workers could not decode or decrypt.
     UnreadableSignal,
-    /// Dead letters have failed cleanups, or steps in doubt.
-    UnfinishedSaga,
     /// Dead letters hold ordered groups.
     HeldGroup,
     /// Tasks wait for a worker that has the key of their secrets.
     MissingKey,
     /// Tasks wait for a worker that can decode them.
     Undecodable,
+    UnknownTask,
     /// Rows of an outbox cannot be applied.
     OutboxFailing,
     /// Rows of an outbox wait for their first delivery.
     OutboxBehind,
+    LateSchedule,
+
+    // Work fails, or is slow.
+    /// An error occurs only on a new version.
+    FailingVersion,
+    /// Tasks fail with the same error, and neither a version nor a few groups are to blame.
+    FailingTask,
     /// A queue is at its depth limit.
     Full,
     Expiring,
     Behind,
+    Memory,
+    /// An error has stopped, but its dead letters are left.
+    DeadLetters,
+
+    // Warnings.
     /// The cause of an error seems to be gone, but its tasks are still in their backoff.
     AwaitingRetry,
     Paused,
-    /// The concurrency limit of a queue is zero.
+    /// The concurrency limit of a queue or a task is zero.
     Stopped,
+    LongRunning,
+    OutboxSlow,
+    /// A warning from the store's own check.
+    StoreWarning,
+    MixedVersions,
+
+    // Notes.
+    /// A few groups fail while the others succeed.
+    FailingGroups,
     /// A paused group has queued tasks.
     PausedGroup,
     /// The concurrency limit of a group with queued tasks is zero.
     StoppedGroup,
-    /// An error has stopped, but its dead letters are left.
-    Failed,
-    UnknownTask,
-    FailingForLong,
-    BlockedWorker,
-    LongRunning,
-    LateSchedule,
-    OutboxSlow,
-    Memory,
-    /// A warning from the store's own check.
-    StoreWarning,
-    MixedVersions,
+    /// Workflows have handled the errors of their steps, or were undone.
+    Handled,
 }
 
 impl Kind {
+    /// Returns its name in `doctor`, in the metrics and beside a queue.
+    pub(crate) const fn label(self) -> &'static str {
+        match self {
+            Self::RejectedWrites | Self::DeniedWrites => "writes",
+            Self::Unusable | Self::Unreadable | Self::StoreStalled | Self::StoreWarning => "store",
+            Self::OutboxUnusable | Self::OutboxFailing | Self::OutboxBehind | Self::OutboxSlow => "outbox",
+            Self::NoWorker => "no worker",
+            Self::StalledWorker | Self::BlockedWorker | Self::Stalled => "stalled",
+            Self::UnfinishedSaga => "cleanup owed",
+            Self::BlockedWorkflow | Self::UnreadableSignal => "blocked",
+            Self::HeldGroup => "held groups",
+            Self::MissingKey => "missing key",
+            Self::Undecodable => "undecodable",
+            Self::UnknownTask => "unknown task",
+            Self::LateSchedule => "late",
+            Self::FailingVersion => "bad version",
+            Self::FailingTask => "failing",
+            Self::Full => "full",
+            Self::Expiring => "expiring",
+            Self::Behind => "behind",
+            Self::Memory => "memory",
+            Self::DeadLetters => "dead letters",
+            Self::AwaitingRetry => "recovering",
+            Self::Paused | Self::Stopped => "paused",
+            Self::LongRunning => "slow tasks",
+            Self::MixedVersions => "versions",
+            Self::FailingGroups | Self::PausedGroup | Self::StoppedGroup => "groups",
+            Self::Handled => "handled",
+        }
+    }
+
+    fn level(self) -> Level {
+        if self < Self::AwaitingRetry {
+            Level::Problem
+        } else if self < Self::FailingGroups {
+            Level::Warning
+        } else {
+            Level::Note
+        }
+    }
+
     pub(super) const fn concerns_outbox(self) -> bool {
         matches!(self, Self::OutboxUnusable | Self::OutboxFailing | Self::OutboxBehind | Self::OutboxSlow)
     }
@@ -86,83 +154,79 @@ impl Kind {
     }
 }
 
-/// A problem that a check found.
+/// A label and its value, such as `Queued` and `1,204`.
+pub(crate) type Fact = (&'static str, String);
+
+/// What a check has found.
 #[derive(Debug, Clone)]
 pub(crate) struct Finding {
     pub(crate) kind: Kind,
+    pub(crate) level: Level,
     pub(crate) queue: Option<QueueName>,
-    /// The task name, if the problem concerns only one.
+    /// The task name, if it concerns only one.
     pub(crate) task: Option<String>,
-    /// The group, if the problem concerns only one.
-    pub(crate) group: Option<String>,
-    /// What is wrong, such as `emails has been paused since 01:12`.
+    /// The groups that its remedy acts on.
+    pub(crate) groups: Vec<String>,
+    /// One short sentence, such as `emails is paused.`
     pub(crate) headline: String,
-    /// The text that follows the headline.
-    pub(crate) detail: String,
-    /// The remedy, for the kinds where it depends on an error or on the store.
-    pub(super) reported_remedy: Option<String>,
-    /// The task that the commands of the remedy name.
+    /// The message of the error behind it, which may be only one of several.
+    pub(crate) cause: Option<String>,
+    pub(crate) facts: Vec<Fact>,
+    /// The remedy, for the kinds where it depends on the store. For a pause, what must be done before it ends.
+    pub(crate) reported_remedy: Option<String>,
+    /// The task that has the error, and that the commands of the remedy name.
     pub(crate) example: Option<TaskId>,
-    /// The error to show, which may be only one of several.
-    pub(crate) cause: Option<Cause>,
-    /// Set if the problem is this error. The remedy and the buttons then act on its tasks.
+    /// Set if it is about this error alone. The remedy and the buttons then act on its tasks.
     pub(crate) error: Option<CommonError>,
 }
 
-/// The error behind a problem.
-#[derive(Debug, Clone)]
-pub(crate) struct Cause {
-    /// The message, or its pattern.
-    pub(crate) error: String,
-    /// Where the error occurs, to follow the word "in": `18 charge and refund tasks`.
-    pub(crate) tasks: String,
-    /// The latest of them.
-    pub(crate) latest: TaskId,
-}
-
-impl Cause {
-    /// Quotes what the messages of the tasks have in common.
-    pub(super) fn pattern_of(error: &CommonError) -> Self {
-        Self { error: error.describe_error(), tasks: error.describe_tasks(), latest: error.example.clone() }
-    }
-
-    /// Quotes the latest message in full, for errors whose numbers and later lines matter.
-    pub(super) fn message_of(error: &CommonError) -> Self {
-        Self { error: error.message.clone(), ..Self::pattern_of(error) }
-    }
-}
-
 impl Finding {
-    pub(super) fn new(kind: Kind, headline: impl Into<String>, detail: impl Into<String>) -> Self {
+    pub(super) fn new(kind: Kind, headline: impl Into<String>) -> Self {
         Self {
             kind,
+            level: kind.level(),
             queue: None,
             task: None,
-            group: None,
+            groups: Vec::new(),
             headline: headline.into(),
-            detail: detail.into(),
+            cause: None,
+            facts: Vec::new(),
             reported_remedy: None,
             example: None,
-            cause: None,
             error: None,
         }
+    }
+
+    pub(super) fn fact(mut self, label: &'static str, value: impl Into<String>) -> Self {
+        self.facts.push((label, value.into()));
+        self
+    }
+
+    /// Adds the latest failure with an error.
+    pub(super) fn caused_by(self, error: &CommonError) -> Self {
+        Self { cause: Some(error.message.clone()), example: Some(error.example.clone()), ..self }
     }
 
     pub(super) fn in_queue(self, queue: &QueueName) -> Self {
         Self { queue: Some(queue.clone()), ..self }
     }
 
-    /// Returns what to do. `program` is the name of the command.
-    pub(crate) fn remedy(&self, program: &str) -> String {
+    /// Returns what to do, if anything. `program` is the name of the command.
+    pub(crate) fn remedy(&self, program: &str) -> Option<String> {
         let queue = self.queue.as_ref().map_or("", QueueName::as_str);
-        let group = self.group.as_ref().map(|group| format!(" {}", shell::flag("group", group))).unwrap_or_default();
+        let groups: String = self.groups.iter().map(|group| format!(" {}", shell::flag("group", group))).collect();
         let id = self.example.as_ref().map(TaskId::to_string).unwrap_or_default();
-        match self.kind {
+        let repair = self.reported_remedy.as_ref().map(|repair| format!("{repair}, then ")).unwrap_or_default();
+        if let Some(error) = &self.error {
+            return Some(remedy_for_error(error, program));
+        }
+        Some(match self.kind {
+            Kind::Handled | Kind::AwaitingRetry | Kind::DeadLetters => return None,
             Kind::RejectedWrites
             | Kind::Unusable
             | Kind::DeniedWrites
-            | Kind::Unavailable
             | Kind::Unreadable
+            | Kind::StoreStalled
             | Kind::StoreWarning => self.reported_remedy.clone().unwrap_or_default(),
             Kind::OutboxUnusable => {
                 format!("{}; no committed row is lost", self.reported_remedy.as_deref().unwrap_or_default())
@@ -183,16 +247,12 @@ impl Finding {
                  then run `VACUUM ANALYZE dtq_outbox`"
                     .into()
             }
-            Kind::NoWorker => format!("start a worker with --queues {queue}"),
+            Kind::NoWorker => format!("start a worker with `--queues {queue}`"),
             Kind::Stalled => "check the logs of the idle workers for store errors, then restart them".into(),
-            Kind::FailingVersion | Kind::FailingTask | Kind::FailingGroup | Kind::AwaitingRetry | Kind::Failed => {
-                let without_records = || "find the error in the logs of the workers, and fix its cause".into();
-                self.error.as_ref().map_or_else(without_records, |error| remedy_for_error(error, program))
+            Kind::FailingVersion | Kind::FailingTask => "find the error in the logs of the workers, and fix it".into(),
+            Kind::FailingGroups => {
+                format!("to save their attempts until they are repaired, run `{program} queue pause {queue}{groups}`")
             }
-            Kind::FailingForLong => format!(
-                "`{program} failures --queue {queue}` shows the errors; once the cause is fixed, the tasks continue by \
-                 themselves; to skip the wait, run `{program} run-now --queue {queue} --status retrying`"
-            ),
             Kind::BlockedWorkflow => format!(
                 "deploy a version that passes `tasks --check`, then run `{program} run-now --queue {queue} \
                  --error-kind blocked`; to abandon a workflow, use a command such as `{program} cancel --force {id}`"
@@ -220,15 +280,17 @@ impl Finding {
                  undecodable`; to abandon a task, run `{program} cancel ID`"
             ),
             Kind::Full => format!(
-                "let the backlog drain, or raise the limit if the store has room: {program} queue limits {queue} \
-                 --max-depth N"
+                "let the backlog drain, or raise the limit if the store has room: `{program} queue limits {queue} \
+                 --max-depth N`"
             ),
             Kind::Expiring => "start more workers, or lift the pause or limit that holds the tasks back".into(),
             Kind::Behind => "start more workers, or raise the queue's limits".into(),
-            Kind::Paused | Kind::PausedGroup => format!("{program} queue resume {queue}{group}"),
+            Kind::Paused | Kind::PausedGroup => format!("{repair}run `{program} queue resume {queue}{groups}`"),
             Kind::Stopped | Kind::StoppedGroup => match &self.task {
-                Some(task) => format!("{program} queue limits {queue}{group} --task-concurrency {task}=declared"),
-                None => format!("{program} queue limits {queue}{group} --concurrency declared"),
+                Some(task) => {
+                    format!("{repair}run `{program} queue limits {queue}{groups} --task-concurrency {task}=declared`")
+                }
+                None => format!("run `{program} queue limits {queue}{groups} --concurrency declared`"),
             },
             Kind::UnknownTask => format!(
                 "start a worker that has these task functions; {IF_RENAMED}; to abandon a task, run \
@@ -243,7 +305,7 @@ impl Finding {
                                     otherwise restart it, and look for async task functions that block their thread"
                 .into(),
             Kind::LongRunning => "cancel the tasks if they are stuck, and set a `timeout` on the task function".into(),
-            Kind::LateSchedule => format!("start a worker with --queues {queue}: only workers run schedules"),
+            Kind::LateSchedule => format!("start a worker with `--queues {queue}`: only workers run schedules"),
             Kind::Memory => {
                 format!(
                     "run `{program} queue prune`, purge dead letters, shorten the `retention` of tasks, or raise \
@@ -251,7 +313,7 @@ impl Finding {
                 )
             }
             Kind::MixedVersions => "finish the deployment, or roll it back".into(),
-        }
+        })
     }
 }
 

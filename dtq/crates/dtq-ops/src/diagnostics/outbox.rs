@@ -22,8 +22,8 @@ fn unusable_database(relays: &[RelayInfo]) -> Option<Finding> {
         relays.iter().filter_map(|relay| Some((&relay.id, relay.database_problem.as_ref()?))).collect();
     let (id, problem) = affected.first()?;
     let headline = format!("{} of {} cannot use the outbox.", affected.len(), count(relays.len() as u64, "relay"));
-    let finding = Finding::new(Kind::OutboxUnusable, headline, format!("Relay {id} reports: {}", problem.message));
-    Some(Finding { reported_remedy: Some(problem.remedy.clone()), ..finding })
+    let finding = Finding::new(Kind::OutboxUnusable, headline).fact("Relay", id.to_string());
+    Some(Finding { cause: Some(problem.message.clone()), reported_remedy: Some(problem.remedy.clone()), ..finding })
 }
 
 fn failing(backlog: &Backlog) -> Option<Finding> {
@@ -31,8 +31,7 @@ fn failing(backlog: &Backlog) -> Option<Finding> {
         return None;
     }
     let headline = format!("{} in the outbox cannot be applied.", count(backlog.failing, "row"));
-    let detail = backlog.last_error.as_ref().map(|error| format!("Latest error: {error}"));
-    Some(Finding::new(Kind::OutboxFailing, headline, detail.unwrap_or_default()))
+    Some(Finding { cause: backlog.last_error.clone(), ..Finding::new(Kind::OutboxFailing, headline) })
 }
 
 fn behind(backlog: &Backlog, relays: &[RelayInfo]) -> Option<Finding> {
@@ -40,19 +39,11 @@ fn behind(backlog: &Backlog, relays: &[RelayInfo]) -> Option<Finding> {
         return None;
     }
     let headline = format!("{} waiting in the outbox.", count_are(backlog.pending, "row"));
-    let mut detail = format!("The oldest has waited for {}.", duration(backlog.oldest));
-    if let Some(error) = relays.iter().find_map(|relay| relay.delivery_error.as_ref()) {
-        detail += &format!(" Latest error: {error}");
-    }
-    Some(Finding::new(Kind::OutboxBehind, headline, detail))
+    let cause = relays.iter().find_map(|relay| relay.delivery_error.clone());
+    Some(Finding { cause, ..Finding::new(Kind::OutboxBehind, headline).fact("Oldest", duration(backlog.oldest)) })
 }
 
 fn slow(relays: &[RelayInfo]) -> Option<Finding> {
     let read_time = relays.iter().filter_map(|relay| relay.slow_read).max()?;
-    let headline = format!("Reading the outbox takes {}.", duration(read_time));
-    Some(Finding::new(
-        Kind::OutboxSlow,
-        headline,
-        "That includes the wait for a connection from the pool. Relays poll less often, so tasks start later.",
-    ))
+    Some(Finding::new(Kind::OutboxSlow, format!("Reading the outbox takes {}.", duration(read_time))))
 }

@@ -10,17 +10,18 @@ use dtq_core::types::{
 use dtq_runtime::client::Client;
 
 use super::failures::Failures;
-use super::finding::{Finding, Kind};
-use super::groups::{self, still_queued};
-use super::{errors, workflows};
+use super::finding::{Finding, Kind, Level};
+use super::{errors, groups, workflows};
+use crate::common::autoscaling::desired_slots;
+use crate::common::groups::queued_in;
 use crate::common::overview::{Overview, QueueState};
-use crate::text::phrases::{by_actor, count, count_are, duration, minute, number, percent};
+use crate::text::phrases::{count_are, duration, minute, number, percent};
 
 /// Shorter waits and attempts are never reported.
 const MIN_REPORTED_WAIT: Duration = Duration::from_secs(60);
 
-/// A single task is reported when it has been failing for this long, as in the example alert.
-const LONG_FAILURE: Duration = Duration::from_secs(1800);
+/// A queue that has been paused for this long was probably forgotten.
+const LONG_PAUSE: Duration = Duration::from_secs(12 * 3600);
 
 /// The number of minutes that the checks examine.
 const RECENT_MINUTES: usize = 5;
@@ -46,7 +47,11 @@ pub(super) async fn find(
 ) -> Result<Vec<Finding>, StoreError> {
     let now = overview.now();
     let stopped = stopped(client, overview, queue).await?;
-    let found = [no_worker(overview, queue), expiring(queue), paused(queue, now), stopped, unknown(queue, now)];
+    let isolated = failures.isolated_groups(&queue.name);
+    let has_backlog = has_common_backlog(overview, queue, &isolated);
+    // The retries of a failing group expire without a backlog.
+    let expiring = expiring(queue).filter(|_| has_backlog || isolated.is_empty());
+    let found = [no_worker(overview, queue), expiring, paused(queue, now), stopped, unknown(queue, now)];
     let mut found: Vec<_> = found.into_iter().flatten().collect();
     found.extend(errors::find(queue, failures, now));
     found.extend(errors::unrecorded(client, queue, failures).await?);
@@ -55,7 +60,7 @@ pub(super) async fn find(
     let unknown_tasks: usize = queue.unknown.iter().map(|tasks| tasks.count).sum();
     let explains_backlog = |finding: &Finding| match finding.kind {
         _ if finding.error.as_ref().is_some_and(|error| error.kind == ErrorKind::RateLimited) => true,
-        Kind::Failed | Kind::FailingTask | Kind::FailingGroup | Kind::AwaitingRetry => false,
+        Kind::DeadLetters | Kind::FailingTask | Kind::UnfinishedSaga | Kind::AwaitingRetry => false,
         Kind::Stopped => finding.task.is_none(),
         // At least half of the sampled tasks are unknown.
         Kind::UnknownTask => 2 * unknown_tasks >= overview.sample_size.min(queue.stats.queued as usize),
@@ -64,7 +69,7 @@ pub(super) async fn find(
     if !found.iter().any(explains_backlog) {
         if let Some(finding) = stalled(overview, queue) {
             found.push(finding);
-        } else if let Some(finding) = behind(queue)
+        } else if let Some(finding) = behind(queue).filter(|_| has_backlog)
             && !was_just_resumed(client, queue, now).await?
         {
             found.push(finding);
@@ -74,12 +79,10 @@ pub(super) async fn find(
     found.extend(errors::postponed(queue, failures));
     found.extend(workflows::blocked(queue, failures));
     found.extend(workflows::unreadable_signals(client, overview, queue).await?);
-    if found.is_empty() && !failures.are_all_paused(&queue.name) {
-        found.extend(failing_for_long(queue));
-    }
     found.extend(groups::find(queue, failures, now));
     errors::explain_pauses(&mut found, overview, queue, failures);
     found.extend(workflows::unfinished_sagas(queue, failures));
+    found.extend(workflows::handled(queue, failures));
     found.extend(full(queue));
     found.extend(long_running(client, overview, queue).await?);
     // A paused queue runs no schedules, so they are expected to be late.
@@ -91,40 +94,34 @@ pub(super) async fn find(
 
 fn full(queue: &QueueState) -> Option<Finding> {
     let limit = number(queue.reached_depth_limit()?);
-    let mut sentences = vec![format!("Its backlog is {} and its depth limit is {limit}.", number(queue.limits.depth))];
-    sentences.extend(groups::describe_largest(queue));
-    Some(Finding::new(Kind::Full, format!("{} is full and rejects new tasks.", queue.name), sentences.join(" ")))
+    let mut finding = Finding::new(Kind::Full, format!("{} is full and rejects new tasks.", queue.name));
+    finding.facts = vec![("Backlog", number(queue.limits.depth)), ("Depth limit", limit)];
+    finding.facts.extend(groups::describe_largest(queue).map(|group| ("Largest group", group)));
+    Some(finding)
 }
 
 /// Reports ordered groups that dead letters hold.
 fn held_groups(queue: &QueueState, now: Timestamp) -> Option<Finding> {
     let HeldGroup { task, group, dead_letter, since, waiting, .. } = queue.limits.held_groups.first()?;
     let headline = format!("{} held in {}.", count_are(queue.limits.held_group_count, "ordered group"), queue.name);
-    let detail = format!(
-        "The dead letter {dead_letter} has held the group {group:?} of {task} since {}, with {} behind it.",
-        minute(*since, now),
-        count(*waiting, "task")
-    );
-    Some(Finding {
-        task: Some(task.clone()),
-        example: Some(dead_letter.clone()),
-        ..Finding::new(Kind::HeldGroup, headline, detail)
-    })
-}
-
-fn describe_backlog(tasks: u64) -> String {
-    format!("{} waiting.", count_are(tasks, "task"))
+    let finding = Finding::new(Kind::HeldGroup, headline).fact("Oldest", format!("{group:?} of {task}"));
+    let finding = finding.fact("Since", minute(*since, now)).fact("Tasks behind it", number(*waiting));
+    Some(Finding { example: Some(dead_letter.clone()), ..finding })
 }
 
 fn no_worker(overview: &Overview, queue: &QueueState) -> Option<Finding> {
-    let name = &queue.name;
-    let tasks = queue.stats.unfinished().saturating_sub(queue.groups.stopped());
+    let QueueState { name, stats, next_due, limits, groups, minutes, .. } = queue;
+    let tasks = stats.unfinished().saturating_sub(groups.stopped());
     // Without the list of workers, the queue may still have some.
     let may_have_worker = overview.fleet_error.is_some() || overview.workers_of(name).next().is_some();
     if tasks == 0 || may_have_worker {
         return None;
     }
-    Some(Finding::new(Kind::NoWorker, format!("No worker is serving {name}."), describe_backlog(tasks)))
+    // An autoscaler starts a worker only when one is needed.
+    let level =
+        if desired_slots(stats, *next_due, limits, groups, minutes) > 0 { Level::Problem } else { Level::Warning };
+    let finding = Finding::new(Kind::NoWorker, format!("No worker is serving {name}."));
+    Some(Finding { level, ..finding.fact("Unfinished", number(tasks)) })
 }
 
 /// Reports ready tasks that wait beside idle workers, while no task of the queue runs and no limit explains it.
@@ -138,13 +135,9 @@ fn stalled(overview: &Overview, queue: &QueueState) -> Option<Finding> {
 
     let is_idle =
         |worker: &&WorkerInfo| worker.running == 0 && overview.now().since(worker.started_at) > MIN_REPORTED_WAIT;
-    let idle: Vec<_> = overview.workers_of(&queue.name).filter(is_idle).collect();
-    let name = &queue.name;
-    let example = &idle.first()?.id;
-    let oldest = duration(oldest);
-    let workers = count_are(idle.len() as u64, "worker");
-    let detail = format!("The oldest has waited {oldest}, although {workers} idle (for example, {example}).");
-    Some(Finding::new(Kind::Stalled, format!("Tasks in {name} are not starting."), detail))
+    let idle = overview.workers_of(&queue.name).find(is_idle)?;
+    let finding = Finding::new(Kind::Stalled, format!("Tasks in {} are not starting.", queue.name));
+    Some(finding.fact("Oldest", duration(oldest)).fact("Idle worker", idle.id.as_str()))
 }
 
 /// Returns true if a limit can keep tasks waiting although none is running.
@@ -163,17 +156,6 @@ fn recent(queue: &QueueState) -> &[SeriesPoint] {
     &queue.minutes[queue.minutes.len().saturating_sub(RECENT_MINUTES)..]
 }
 
-/// Reports tasks whose retries have become too rare for the other checks.
-fn failing_for_long(queue: &QueueState) -> Option<Finding> {
-    let time = queue.failing_for.filter(|time| *time >= LONG_FAILURE)?;
-    let headline = format!("A task in {} has been failing for {}.", queue.name, duration(time));
-    let detail = match queue.stats.retrying {
-        0 => "It is queued or running, and may be held back by a rate limit.".to_owned(),
-        retrying => format!("{} waiting for a retry.", count_are(retrying, "task")),
-    };
-    Some(Finding::new(Kind::FailingForLong, headline, detail))
-}
-
 /// Reports a queue that loses tasks by their time to live. Its wait cannot grow, so it never falls behind.
 fn expiring(queue: &QueueState) -> Option<Finding> {
     let earlier = recent(queue).iter().find_map(|point| point.sample)?;
@@ -182,24 +164,23 @@ fn expiring(queue: &QueueState) -> Option<Finding> {
     if expired < MIN_EXPIRED || percent(expired, expired + others) < MIN_EXPIRED_PERCENT {
         return None;
     }
-    let detail = format!("{} did not start in time in the last {RECENT_MINUTES} min.", count(expired, "task"));
-    Some(Finding::new(Kind::Expiring, format!("Tasks are expiring in {}.", queue.name), detail))
+    let finding = Finding::new(Kind::Expiring, format!("Tasks are expiring in {}.", queue.name));
+    Some(finding.fact("Expired", format!("{} in the last {RECENT_MINUTES} min", number(expired))))
 }
 
 fn paused(queue: &QueueState, now: Timestamp) -> Option<Finding> {
     let pause = queue.limits.paused.as_ref()?;
-    let headline = format!("{} has been paused since {}", queue.name, minute(pause.since, now));
-    Some(Finding::new(
-        Kind::Paused,
-        headline,
-        format!("{}. {}", by_actor(&pause.actor), describe_backlog(queue.stats.backlog())),
-    ))
+    let finding = groups::pause(Kind::Paused, format!("{} is paused.", queue.name), pause, queue.stats.queued, now);
+    Some(Finding {
+        level: if now.since(pause.since) < LONG_PAUSE { Level::Warning } else { Level::Problem },
+        ..finding
+    })
 }
 
 async fn stopped(client: &Client, overview: &Overview, queue: &QueueState) -> Result<Option<Finding>, StoreError> {
     if queue.limits.concurrency == Some(0) && queue.stats.queued > 0 {
-        let headline = format!("The concurrency limit of {} is 0.", queue.name);
-        return Ok(Some(Finding::new(Kind::Stopped, headline, still_queued(queue.stats.queued))));
+        let headline = format!("{} has a concurrency limit of 0.", queue.name);
+        return Ok(Some(Finding::new(Kind::Stopped, headline).fact("Queued", number(queue.stats.queued))));
     }
     if queue.stopped_tasks().next().is_none() {
         return Ok(None);
@@ -211,35 +192,34 @@ async fn stopped(client: &Client, overview: &Overview, queue: &QueueState) -> Re
         limit.throttled > 0 || limit.queued_groups > 0 || next.iter().any(|task| task.task == limit.task)
     };
     Ok(queue.stopped_tasks().find(has_tasks).map(|TaskLimit { task, .. }| {
-        let headline = format!("The concurrency limit of the task {task} is 0 in {}.", queue.name);
-        Finding {
-            task: Some(task.clone()),
-            ..Finding::new(Kind::Stopped, headline, "None of its queued tasks can start.")
-        }
+        let headline = format!("{task} has a concurrency limit of 0 in {}.", queue.name);
+        Finding { task: Some(task.clone()), ..Finding::new(Kind::Stopped, headline) }
     }))
 }
 
 fn unknown(queue: &QueueState, now: Timestamp) -> Option<Finding> {
     let task = queue.unknown.first()?.task.clone();
-    let headline = format!("No worker can run the task {task}.");
-    let names = queue.unknown.iter().map(|tasks| tasks.line(now)).collect::<Vec<_>>().join(", ");
-    let mut detail = format!("Among the next tasks in {}, no live worker can run {names}.", queue.name);
+    let names = Vec::from_iter(queue.unknown.iter().map(|tasks| tasks.line(now))).join(", ");
+    let headline = format!("No worker can run {task} in {}.", queue.name);
+    let mut finding = Finding::new(Kind::UnknownTask, headline).fact("Unknown", names);
     let steps: u64 = queue.unknown.iter().map(|tasks| tasks.steps as u64).sum();
-    if steps > 0 {
-        let steps = count(steps, "workflow step");
-        detail += &format!(" This includes {steps}, which can happen after rolling back a version that added a step.");
-    }
-    Some(Finding { task: Some(task), ..Finding::new(Kind::UnknownTask, headline, detail) })
+    finding.facts.extend((steps > 0).then(|| ("Workflow steps", number(steps))));
+    Some(Finding { task: Some(task), ..finding })
+}
+
+/// Returns false if nearly all queued tasks wait only for their own group, because that is failing or limited.
+fn has_common_backlog(overview: &Overview, queue: &QueueState, isolated: &[String]) -> bool {
+    // Without a free slot, the tasks of a group may not even reach its declared limits.
+    let has_free_slots = overview.workers_of(&queue.name).any(|worker| worker.running < worker.concurrency);
+    let failing = isolated.iter().filter_map(|group| queued_in(&queue.limits, group)).sum();
+    let own = queue.groups.restricted(has_free_slots).max(failing);
+    // The other tasks must amount to more than a minute of work.
+    queue.stats.queued.saturating_sub(own) > if own > 0 { queue.last_minute().attempts() } else { 0 }
 }
 
 /// Reports a queue whose wait has grown, unless its backlog is shrinking: the tasks of one large import get older, too.
 fn behind(queue: &QueueState) -> Option<Finding> {
     let oldest = queue.oldest.filter(|oldest| *oldest > MIN_REPORTED_WAIT)?;
-    // The oldest task may be delayed on purpose, so the other tasks must amount to more than a minute of work.
-    let restricted = queue.groups.restricted();
-    if restricted > 0 && queue.stats.queued.saturating_sub(restricted) <= queue.last_minute().attempts() {
-        return None;
-    }
     // One minute may lack its sample.
     let before = queue.minutes.iter().rev().skip(RECENT_MINUTES).take(2).find_map(|point| point.sample)?;
     let has_wait_grown = before.queued > 0 && oldest > before.oldest + MIN_REPORTED_WAIT / 2;
@@ -247,8 +227,8 @@ fn behind(queue: &QueueState) -> Option<Finding> {
     if !has_wait_grown || is_shrinking {
         return None;
     }
-    let detail = format!("The oldest task has waited {}.", duration(oldest));
-    Some(Finding::new(Kind::Behind, format!("{} is falling behind.", queue.name), detail))
+    let finding = Finding::new(Kind::Behind, format!("{} is falling behind.", queue.name));
+    Some(finding.fact("Queued", number(queue.stats.queued)).fact("Oldest", duration(oldest)))
 }
 
 /// Returns true if the minutes that [`behind`] examines include a pause, which explains a growing backlog.
@@ -276,11 +256,9 @@ async fn long_running(client: &Client, overview: &Overview, queue: &QueueState) 
         let Some(usual) = usual_duration(&day) else { continue };
         let long = &attempts[attempts.partition_point(|(_, time)| *time <= usual * SLOW_FACTOR)..];
         let Some((_, shortest)) = long.first() else { continue };
-        let tasks = count(long.len() as u64, "task");
-        let have = if long.len() == 1 { "has" } else { "have" };
-        let headline = format!("{tasks} in {} {have} been running for over {}.", queue.name, duration(*shortest));
-        let detail = format!("{name} usually takes up to {}.", duration(usual));
-        return Ok(Some(Finding::new(Kind::LongRunning, headline, detail)));
+        let finding = Finding::new(Kind::LongRunning, format!("{name} is slow in {}.", queue.name));
+        let running = format!("{} for over {}", number(long.len() as u64), duration(*shortest));
+        return Ok(Some(finding.fact("Running", running).fact("Usual time", format!("up to {}", duration(usual)))));
     }
     Ok(None)
 }
@@ -298,6 +276,6 @@ fn late_schedules(queue: &QueueState, now: Timestamp) -> impl Iterator<Item = Fi
     queue.schedules.iter().filter_map(move |info| {
         let due = info.next.filter(|due| now.since(*due) > MissedRunPolicy::GRACE_PERIOD)?;
         let headline = format!("The schedule {} is {} late.", info.schedule.spec.id.name(), duration(now.since(due)));
-        Some(Finding::new(Kind::LateSchedule, headline, format!("It was due at {}.", minute(due, now))))
+        Some(Finding::new(Kind::LateSchedule, headline).fact("Due", minute(due, now)))
     })
 }

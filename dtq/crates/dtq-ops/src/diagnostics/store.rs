@@ -18,30 +18,34 @@ pub(super) async fn find(client: &Client, overview: &Overview) -> Result<Vec<Fin
             found.extend(warnings.into_iter().map(from_warning));
             if let Some(error) = &overview.fleet_error {
                 let headline = "The lists of queues and workers cannot be read.";
-                found.push(from_error(client, Kind::Unavailable, headline, error));
+                found.push(from_error(client, Kind::Unreadable, headline, error));
             } else {
                 found.extend(rejected_writes(client, overview.depth).await?);
             }
         }
         Err(error @ StoreError::Refused { .. }) => found.push(writes_finding(client, &error)),
         Err(error) if error.is_transient() => return Err(error),
-        Err(error) => found.push(from_error(client, Kind::Unusable, "No worker can start:", &error)),
+        Err(error) => found.push(from_error(client, Kind::Unusable, "No worker can start.", &error)),
     }
     Ok(found)
 }
 
 pub(super) fn unreadable_queue(client: &Client, queue: &QueueName, error: &StoreError) -> Finding {
-    let kind = if error.is_transient() { Kind::Unavailable } else { Kind::Unreadable };
-    from_error(client, kind, &format!("{queue} cannot be read."), error).in_queue(queue)
+    from_error(client, Kind::Unreadable, &format!("{queue} cannot be read."), error).in_queue(queue)
 }
 
-fn from_warning(StoreWarning { message, remedy, .. }: StoreWarning) -> Finding {
-    Finding { reported_remedy: Some(remedy), ..Finding::new(Kind::StoreWarning, "The store needs attention:", message) }
+fn from_warning(StoreWarning { message, remedy, stalls_work, .. }: StoreWarning) -> Finding {
+    let finding = if stalls_work {
+        Finding::new(Kind::StoreStalled, "Work is stalled in the store.")
+    } else {
+        Finding::new(Kind::StoreWarning, "The store is at risk.")
+    };
+    Finding { cause: Some(message), reported_remedy: Some(remedy), ..finding }
 }
 
 fn from_error(client: &Client, kind: Kind, headline: &str, error: &StoreError) -> Finding {
     let remedy = remedy(client.store().location(), error).to_owned();
-    Finding { reported_remedy: Some(remedy), ..Finding::new(kind, headline, error.to_string()) }
+    Finding { cause: Some(error.to_string()), reported_remedy: Some(remedy), ..Finding::new(kind, headline) }
 }
 
 /// Detects a store that replies but rejects writes, because of a full disk, a read-only server or too few replicas.
@@ -58,10 +62,10 @@ async fn rejected_writes(client: &Client, depth: CheckDepth) -> Result<Option<Fi
 }
 
 fn writes_finding(client: &Client, error: &StoreError) -> Finding {
-    let headline = "The store rejects writes:";
+    let headline = "The store rejects writes.";
     if let StoreError::Refused { detail, .. } = error {
         // The full error would repeat the remedy.
-        Finding { detail: detail.clone(), ..from_error(client, Kind::RejectedWrites, headline, error) }
+        Finding { cause: Some(detail.clone()), ..from_error(client, Kind::RejectedWrites, headline, error) }
     } else {
         from_error(client, Kind::DeniedWrites, headline, error)
     }
@@ -70,7 +74,7 @@ fn writes_finding(client: &Client, error: &StoreError) -> Finding {
 fn memory(overview: &Overview) -> Option<Finding> {
     let used = overview.memory().map(|(used, limit)| percent(used, limit)).filter(|used| *used > MAX_MEMORY_PERCENT)?;
     let headline = format!("{} is using {used}% of its memory limit.", overview.store.product);
-    Some(Finding::new(Kind::Memory, headline, "When it is full, it rejects new tasks."))
+    Some(Finding::new(Kind::Memory, headline))
 }
 
 /// Returns what to do about an error of this store. The text quotes nothing from the error, so every role may see it.

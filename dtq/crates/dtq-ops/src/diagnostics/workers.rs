@@ -25,13 +25,15 @@ fn blocked(worker: &WorkerInfo) -> Option<Finding> {
     if worker.hanging == 0 || worker.hanging < worker.concurrency {
         return None;
     }
-    let detail = "Task functions kept running after their attempts ended, so the worker cannot start new tasks.";
-    Some(Finding::new(Kind::BlockedWorker, format!("All slots of worker {} are blocked.", worker.id), detail))
+    Some(
+        Finding::new(Kind::BlockedWorker, "Hanging functions block all slots of a worker.")
+            .fact("Worker", worker.id.as_str()),
+    )
 }
 
 fn stalled(worker: &WorkerInfo) -> Option<Finding> {
-    let detail = format!("It cannot {}.", worker.stalled.as_ref()?);
-    Some(Finding::new(Kind::StalledWorker, format!("Worker {} is stalled.", worker.id), detail))
+    let finding = Finding::new(Kind::StalledWorker, "A worker is stalled.").fact("Worker", worker.id.as_str());
+    Some(finding.fact("Cannot", worker.stalled.clone()?))
 }
 
 /// Reports two versions that read the same queues. Workers of other queues may be other programs.
@@ -43,8 +45,8 @@ fn mixed_versions(overview: &Overview) -> Option<Finding> {
         let new = &worker.version;
         let overlap = overview.now().since(worker.started_at);
         if old != new && overlap > MAX_DEPLOYMENT_TIME {
-            let headline = format!("Versions {old} and {new} have both been running for {}.", duration(overlap));
-            return Some(Finding::new(Kind::MixedVersions, headline, "They serve the same queues."));
+            let finding = Finding::new(Kind::MixedVersions, "A deployment has not finished.");
+            return Some(finding.fact("Versions", format!("{old} and {new}")).fact("Both live for", duration(overlap)));
         }
     }
     None

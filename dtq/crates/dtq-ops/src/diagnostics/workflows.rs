@@ -1,11 +1,11 @@
-//! Workflows that cannot continue or could not clean up.
+//! Workflows that cannot continue, could not clean up, or have dealt with an error.
 
 use dtq_core::store::StoreError;
 use dtq_core::types::ErrorKind;
 use dtq_runtime::client::Client;
 
-use super::failures::Failures;
-use super::finding::{Cause, Finding, Kind};
+use super::failures::{ErrorState, Failures};
+use super::finding::{Finding, Kind};
 use crate::common::overview::{Overview, QueueState};
 use crate::text::phrases::{at_least, count, count_are};
 
@@ -15,8 +15,7 @@ pub(super) fn blocked(queue: &QueueState, failures: &Failures) -> Option<Finding
     let largest = errors.first()?;
     let workflows = count_are(errors.iter().map(|error| error.stuck).sum(), "workflow");
     let headline = format!("{}{workflows} blocked in {}.", at_least(largest.is_partial), queue.name);
-    let finding = Finding::new(Kind::BlockedWorkflow, headline, "Workers keep retrying, and nothing is lost.");
-    Some(Finding { cause: Some(Cause::message_of(largest)), example: Some(largest.example.clone()), ..finding })
+    Some(Finding::new(Kind::BlockedWorkflow, headline).caused_by(largest).fact("Workflow", largest.describe_names()))
 }
 
 /// Reports workflows with signals that no worker could read.
@@ -33,12 +32,7 @@ pub(super) async fn unreadable_signals(
         let at_least = at_least(ids.len() == overview.sample_size);
         let headline =
             format!("{at_least}{} in {} cannot read a signal.", count(ids.len() as u64, "workflow"), queue.name);
-        let finding = Finding::new(
-            Kind::UnreadableSignal,
-            headline,
-            "The signal is kept, and is offered to each new version. Deadlines keep running.",
-        );
-        Finding { example: Some(id.clone()), ..finding }
+        Finding { example: Some(id.clone()), ..Finding::new(Kind::UnreadableSignal, headline) }
     }))
 }
 
@@ -50,7 +44,20 @@ pub(super) fn unfinished_sagas(queue: &QueueState, failures: &Failures) -> Optio
     let sagas = count(errors.iter().map(|error| error.dead_letters.count).sum(), "saga");
     let at_least = at_least(errors.iter().any(|error| error.is_partial));
     let headline = format!("{at_least}{sagas} in {} could not clean up.", queue.name);
-    let detail = "A compensation or a final step has failed, or the effect of a step is in doubt.";
-    let finding = Finding::new(Kind::UnfinishedSaga, headline, detail);
-    Some(Finding { cause: Some(Cause::message_of(largest)), example: largest.dead_letters.latest.clone(), ..finding })
+    Some(Finding::new(Kind::UnfinishedSaga, headline).caused_by(largest).fact("Workflow", largest.describe_names()))
+}
+
+/// Reports the failures that workflows have dealt with. The errors of undone sagas include those of their steps.
+pub(super) fn handled(queue: &QueueState, failures: &Failures) -> Option<Finding> {
+    let handled = failures.in_queue(&queue.name).filter(|error| error.state == ErrorState::Handled);
+    let (sagas, steps): (Vec<_>, Vec<_>) = handled.partition(|error| error.kind == ErrorKind::Undone);
+    let errors = if sagas.is_empty() { &steps } else { &sagas };
+    let (largest, name) = (errors.first()?, &queue.name);
+    let (at_least, total) = (at_least(largest.is_partial), errors.iter().map(|error| error.count).sum());
+    let headline = if sagas.is_empty() {
+        format!("{at_least}{} in {name} failed, and workflows dealt with that.", count(total, "step"))
+    } else {
+        format!("{at_least}{} in {name} ended with everything undone.", count(total, "saga"))
+    };
+    Some(Finding::new(Kind::Handled, headline).caused_by(largest).fact("Task", largest.describe_names()))
 }

@@ -14,7 +14,7 @@ use super::Site;
 use crate::common::overview::{CheckDepth, Overview};
 use crate::diagnostics::checks;
 use crate::diagnostics::failures::Failures;
-use crate::diagnostics::finding::Finding;
+use crate::diagnostics::finding::{Finding, Level};
 
 /// How long a value is used.
 const CACHE_TTL: Duration = Duration::from_secs(2);
@@ -28,6 +28,13 @@ pub(super) struct Snapshot {
     pub(super) failures: Arc<Failures>,
     /// The most urgent first.
     pub(super) findings: Vec<Finding>,
+}
+
+impl Snapshot {
+    /// Returns the findings for which a person must act.
+    pub(super) fn problems(&self) -> impl Iterator<Item = &Finding> {
+        self.findings.iter().filter(|finding| finding.level == Level::Problem)
+    }
 }
 
 impl Site {

@@ -154,14 +154,14 @@ BEGIN
     END LOOP;
 
     RETURN (SELECT coalesce(json_agg(warnings), '[]') FROM (
-        SELECT * FROM unsafe_settings()
-        UNION ALL SELECT * FROM shadowing()
-        UNION ALL SELECT * FROM scarce_connections((_request -> 'connections')::bigint)
-        UNION ALL SELECT * FROM old_snapshots()
-        UNION ALL SELECT * FROM bloat()
-        UNION ALL SELECT * FROM table_locks('{ShareLock,ShareRowExclusiveLock,ExclusiveLock}', 'write to')
-        UNION ALL SELECT * FROM queue_locks()
-        UNION ALL SELECT * FROM items_set_aside()
+        SELECT *, false AS stalls_work FROM unsafe_settings()
+        UNION ALL SELECT *, false FROM shadowing()
+        UNION ALL SELECT *, false FROM scarce_connections((_request -> 'connections')::bigint)
+        UNION ALL SELECT *, false FROM old_snapshots()
+        UNION ALL SELECT *, false FROM bloat()
+        UNION ALL SELECT *, true FROM table_locks('{ShareLock,ShareRowExclusiveLock,ExclusiveLock}', 'write to')
+        UNION ALL SELECT *, true FROM queue_locks()
+        UNION ALL SELECT *, true FROM items_set_aside()
     ) AS warnings);
 END $$;
 

@@ -30,6 +30,7 @@ const SETTINGS: [&str; 4] = ["fsync", "synchronous_commit", "synchronous_standby
 struct Warning {
     message: String,
     remedy: String,
+    stalls_work: bool,
 }
 
 #[derive(Deserialize)]
@@ -59,7 +60,12 @@ impl Store for PostgresStore {
         // A worker has one more connection, for notifications.
         let request = object! { "connections": self.target.options.pool_size + 1 };
         let warnings: Vec<Warning> = self.call("probe", request).send().await?;
-        Ok(warnings.into_iter().map(|Warning { message, remedy }| StoreWarning::new(message, remedy)).collect())
+        let convert = |Warning { message, remedy, stalls_work }| {
+            let mut warning = StoreWarning::new(message, remedy);
+            warning.stalls_work = stalls_work;
+            warning
+        };
+        Ok(warnings.into_iter().map(convert).collect())
     }
 
     async fn describe(&self) -> Result<StoreInfo> {

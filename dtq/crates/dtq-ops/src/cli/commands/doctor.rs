@@ -5,7 +5,8 @@ use clap::Args;
 use crate::cli::error::{CliError, CliResult, exit};
 use crate::cli::session::Session;
 use crate::diagnostics::doctor;
-use crate::diagnostics::doctor::{CheckResult, Level};
+use crate::diagnostics::doctor::CheckResult;
+use crate::diagnostics::finding::Level;
 
 /// Output options.
 #[derive(Debug, Clone, Args)]
@@ -34,15 +35,19 @@ impl Doctor {
         if self.json {
             return session.out.json(result);
         }
-        let CheckResult { level, check, message, remedy } = result;
+        let CheckResult { level, check, message, facts, remedy } = result;
         let label = match level {
             Level::Ok => "ok",
             Level::Note => "note",
+            Level::Warning => "warning",
             Level::Problem => "PROBLEM",
         };
         session.out.line(&format!("{label:<7}  {check:<12}  {message}"))?;
+        // These lines are aligned with the message.
+        for (label, value) in facts {
+            session.out.line(&format!("{:23}{label}: {value}", ""))?;
+        }
         if let Some(remedy) = remedy {
-            // The arrow is aligned with the message.
             session.out.line(&format!("{:23}-> {remedy}", ""))?;
         }
         Ok(())

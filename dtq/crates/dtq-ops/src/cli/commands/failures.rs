@@ -4,7 +4,7 @@ use clap::Args;
 use dtq_core::types::{QueueName, Timestamp};
 
 use crate::cli::error::CliResult;
-use crate::cli::output::{ago, note, relative};
+use crate::cli::output::note;
 use crate::cli::session::Session;
 use crate::common::overview::{CheckDepth, Overview};
 use crate::diagnostics::failures::{self, CommonError};
@@ -56,25 +56,16 @@ impl Failures {
 
 fn print(session: &mut Session, error: &CommonError, now: Timestamp) -> CliResult {
     let program = session.program;
-    let mut rows = vec![
-        ("pattern", error.describe_error()),
-        ("latest error", error.message.lines().next().unwrap_or_default().to_owned()),
-        ("tasks", error.describe_outcomes()),
-        ("in common", error.describe_shared()),
-        ("blocking", error.describe_blocked()),
-    ];
-    rows.extend(error.describe_start(now).map(|start| ("first seen", start)));
-    rows.extend(error.last_failure_at.map(|at| ("last failure", ago(at, now))));
-    rows.extend(error.last_due_at.map(|at| ("all due", relative(at, now))));
-    rows.push(("example", format!("{program} get {}", error.example)));
+    let mut rows = vec![("Error", error.message.lines().next().unwrap_or_default().to_owned())];
+    rows.extend(error.facts(now));
+    rows.push(("Example", format!("{program} get {}", error.example)));
     if error.may_need_pause() {
-        rows.push(("to pause", format!("{program} {}", error.pause_command())));
+        rows.push(("To pause", format!("{program} {}", error.pause_command())));
     }
-    rows.extend(error.requeue_refusal.clone().map(|reason| ("cannot requeue", reason)));
     for (label, command, tasks, applies) in [
-        ("to retry now", "run-now", &error.retries, error.retries.count > 0),
-        ("to requeue", "requeue", &error.dead_letters, error.can_requeue),
-        ("to discard", "dlq discard", &error.dead_letters, error.is_undone()),
+        ("To retry now", "run-now", &error.retries, error.retries.count > 0),
+        ("To requeue", "requeue", &error.dead_letters, error.can_requeue),
+        ("To discard", "dlq discard", &error.dead_letters, error.is_undone()),
     ] {
         if applies {
             rows.push((label, format!("{program} {}", tasks.command(command))));
@@ -82,9 +73,9 @@ fn print(session: &mut Session, error: &CommonError, now: Timestamp) -> CliResul
         }
     }
 
-    session.out.line(&format!("{} in {} ({})", error.describe_tasks(), error.queue, error.state.as_str()))?;
-    for (label, value) in rows.iter().filter(|(_, value)| !value.is_empty()) {
-        session.out.line(&format!("  {label:<12}  {value}"))?;
+    session.out.line(&format!("{} in {}", error.state.as_str(), error.queue))?;
+    for (label, value) in rows {
+        session.out.line(&format!("  {label:<17}  {value}"))?;
     }
     session.out.write("\n")
 }

@@ -4,11 +4,11 @@ use std::cmp::Reverse;
 
 use dtq_core::types::{ErrorKind, QueueName, TaskId, Timestamp};
 use dtq_runtime::admin::TaskFilter;
-use dtq_runtime::admin::error_pattern::pattern_of;
 
 use super::versions::Suspect;
 use crate::common::overview::Overview;
-use crate::text::phrases::{count, duration, list, minute, number};
+use crate::diagnostics::finding::Fact;
+use crate::text::phrases::{ago, count, group_name, list, minute, number};
 use crate::text::shell;
 
 /// The tasks of one queue whose last attempts failed with the same error.
@@ -56,13 +56,17 @@ pub(crate) struct CommonError {
     pub(crate) last_failure_at: Option<Timestamp>,
     /// When the last of the retries is due.
     pub(crate) last_due_at: Option<Timestamp>,
-    /// The versions on which some examples had this error.
+    /// The versions on which some examples had this error. Empty if only one version is known.
     pub(crate) versions: Vec<String>,
     pub(super) suspect: Option<Suspect>,
     /// True if the error belongs to a time in which a large share of the task's attempts failed.
     pub(super) is_outage: bool,
-    /// True if all of the tasks are failed steps, and the workflows of some examples have succeeded all the same.
+    /// True if the task has worked since that time.
+    pub(super) has_outage_ended: bool,
+    /// True if the tasks are sagas that were undone, or steps whose workflows have not failed or were undone.
     pub(super) is_handled: bool,
+    /// True if the example is a compensation or a final step.
+    pub(super) is_cleanup: bool,
     /// True if an operator has set a concurrency limit for the name of the example.
     pub(super) has_limit_override: bool,
     pub(super) has_workflows: bool,
@@ -94,8 +98,11 @@ pub(crate) enum ErrorState {
     Recovering,
     /// An operator has paused the queue, the group or the task.
     Paused,
-    /// Few tasks are affected, or they have failed once and are retried soon, or they have just met a rate limit, or
-    /// their workflows handle the error.
+    /// The tasks are in one of a few groups that fail while the others succeed.
+    Isolated,
+    /// Workflows have handled the error, or were undone.
+    Handled,
+    /// Few tasks are affected, or they have failed once and are retried soon, or they have just met a rate limit.
     Minor,
     /// The tasks have been dead letters for more than eight hours.
     Old,
@@ -117,9 +124,16 @@ impl CommonError {
 
     /// Returns true if a pause would save attempts.
     pub(crate) fn may_need_pause(&self) -> bool {
-        self.state == ErrorState::Failing
+        matches!(self.state, ErrorState::Failing | ErrorState::Isolated)
             && !self.is_about_cleanups()
+            && !self.kind.postpones()
             && !matches!(self.kind, ErrorKind::RateLimited | ErrorKind::Blocked)
+    }
+
+    /// Returns true if a person must act: to fix the cause, or to requeue the dead letters that it has left.
+    #[cfg(feature = "web")]
+    pub(crate) fn is_problem(&self) -> bool {
+        self.state == ErrorState::Failing || self.state == ErrorState::Recovering && self.can_requeue
     }
 
     /// Returns true if sagas owe something because of this error.
@@ -173,15 +187,20 @@ impl CommonError {
 
     /// Returns what a person must do before the tasks can succeed.
     pub(crate) fn repair(&self) -> String {
-        if self.kind == ErrorKind::RateLimited {
-            return "raise the quota at the service that refuses these calls".to_owned();
-        }
-        match &self.suspect {
+        self.specific_repair().unwrap_or_else(|| "fix the cause".to_owned())
+    }
+
+    /// Returns that only if something is known about the cause.
+    pub(crate) fn specific_repair(&self) -> Option<String> {
+        Some(match &self.suspect {
+            _ if self.kind == ErrorKind::RateLimited => {
+                "raise the quota at the service that refuses these calls".into()
+            }
             Some(Suspect { last_good: Some(version), .. }) => format!("roll back to version {version} or deploy a fix"),
-            Some(_) => "roll back or deploy a fix".to_owned(),
-            None if self.group.is_some() => "fix the data, credentials or endpoint of this group".to_owned(),
-            None => "fix the cause".to_owned(),
-        }
+            Some(_) => "roll back or deploy a fix".into(),
+            None if self.group.is_some() => "fix the data, credentials or endpoint of this group".into(),
+            None => return None,
+        })
     }
 
     /// Returns the command that pauses these tasks, without the name of the program.
@@ -196,83 +215,42 @@ impl CommonError {
         }
     }
 
-    /// Returns the error on one line.
-    pub(crate) fn describe_error(&self) -> String {
-        match self.pattern.as_deref() {
-            Some("") => self.kind.to_string(),
-            Some(pattern) => pattern.to_owned(),
-            None => format!("various errors, such as: {}", pattern_of(&self.message)),
-        }
-    }
-
-    /// Formats `148 charge and refund tasks`, or `1,000+ charge tasks` for a lower bound.
-    pub(crate) fn describe_tasks(&self) -> String {
+    /// Formats `charge and refund`.
+    pub(crate) fn describe_names(&self) -> String {
         const MAX_NAMES: usize = 3;
 
         let mut names: Vec<_> = self.names.iter().take(MAX_NAMES).cloned().collect();
         if self.names.len() > MAX_NAMES {
-            names.push("other".to_owned());
+            names.push("others".to_owned());
         }
-        if self.is_partial {
-            format!("{}+ {} tasks", number(self.count), list(&names))
-        } else {
-            count(self.count, &format!("{} task", list(&names)))
-        }
+        list(&names)
     }
 
-    /// Formats what has become of the tasks, such as `12 will be retried and 3 are dead letters`.
-    pub(crate) fn describe_outcomes(&self) -> String {
-        let dead_letters = self.dead_letters.count;
-        let failed = if self.is_handled { "failed in workflows that handle this error" } else { "failed permanently" };
-        let outcomes = [
-            (self.unfinished, "will be retried"),
-            (dead_letters, if dead_letters == 1 { "is a dead letter" } else { "are dead letters" }),
-            (self.count - self.unfinished - dead_letters, failed),
+    /// Returns what is known about the tasks, apart from their queue and their error.
+    pub(crate) fn facts(&self, now: Timestamp) -> Vec<Fact> {
+        let tasks = |tasks| (tasks > 0).then(|| number(tasks) + if self.is_partial { "+" } else { "" });
+        let version = match &self.suspect {
+            Some(Suspect { version, .. }) => {
+                Some(format!("only {}, since {}", version.name, minute(version.since, now)))
+            }
+            None => (!self.versions.is_empty()).then(|| list(&self.versions)),
+        };
+        let facts = [
+            ("Task", Some(self.describe_names())),
+            ("Group", self.group.as_deref().map(group_name)),
+            ("Version", version),
+            ("To be retried", tasks(self.unfinished)),
+            ("Dead letters", tasks(self.dead_letters.count)),
+            ("Failed", tasks(self.count - self.unfinished - self.dead_letters.count)),
+            ("Tasks behind them", tasks(self.tasks_behind)),
+            ("Awaited steps", tasks(self.steps)),
+            ("Saga", self.unfinished_saga.as_ref().map(TaskId::to_string)),
+            ("First seen", self.first_failure_at.map(|at| minute(at, now))),
+            ("Last seen", self.last_failure_at.map(|at| ago(at, now))),
+            ("Last retry due", self.last_due_at.map(|at| minute(at, now))),
+            ("Cannot requeue", self.requeue_refusal.clone()),
         ];
-        let outcomes = outcomes.into_iter().filter(|(tasks, _)| *tasks > 0);
-        list(&Vec::from_iter(outcomes.map(|(tasks, outcome)| format!("{} {outcome}", number(tasks)))))
-    }
-
-    /// Formats the start of the error, such as `02:41, 2 min after version 1.8.0 started`.
-    pub(crate) fn describe_start(&self, now: Timestamp) -> Option<String> {
-        let at = self.first_failure_at?;
-        let start = minute(at, now);
-        let Some(Suspect { version, .. }) = &self.suspect else { return Some(start) };
-        let delay = at.since(version.since);
-        let delay = if delay.as_secs() < 60 { "right".to_owned() } else { duration(delay) };
-        Some(format!("{start}, {delay} after version {} started", version.name))
-    }
-
-    /// Formats what the tasks have in common, such as `group "acme", on 1.7.4 and 1.8.0`. It may be empty.
-    pub(crate) fn describe_shared(&self) -> String {
-        let mut parts = Vec::new();
-        if let Some(group) = &self.group {
-            parts.push(format!("group {group:?}"));
-        }
-        match (self.suspected_version(), self.versions.as_slice()) {
-            (Some(version), _) => parts.push(format!("only on the new version {version}")),
-            (None, []) => {}
-            (None, [version]) => parts.push(format!("on version {version}")),
-            (None, versions) => parts.push(format!("on versions {}", list(versions))),
-        }
-        parts.join(", ")
-    }
-
-    /// Formats the work that cannot continue, such as `up to 3 workflows`. It may be empty.
-    pub(crate) fn describe_blocked(&self) -> String {
-        let mut parts = Vec::new();
-        match self.steps {
-            0 => {}
-            1 => parts.push("1 workflow".to_owned()),
-            // Several steps may belong to the same workflow.
-            steps => parts.push(format!("up to {}", count(steps, "workflow"))),
-        }
-        parts.extend(self.unfinished_saga.as_ref().map(|saga| format!("the cleanup of workflow {saga}")));
-        if self.tasks_behind > 0 {
-            let shared = if self.kind == ErrorKind::RateLimited { "group" } else { "ordered group or key" };
-            parts.push(format!("{} with the same {shared}", count(self.tasks_behind, "later task")));
-        }
-        list(&parts)
+        facts.into_iter().filter_map(|(label, value)| Some((label, value?))).collect()
     }
 }
 
@@ -297,6 +275,8 @@ impl ErrorState {
             Self::Failing => "failing",
             Self::Recovering => "recovering",
             Self::Paused => "paused",
+            Self::Isolated => "isolated",
+            Self::Handled => "handled",
             Self::Minor => "minor",
             Self::Old => "old",
         }

@@ -1,18 +1,19 @@
 //! Describes each error of a queue, looks for its cause, and decides whether it needs attention.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dtq_core::store::StoreError;
-use dtq_core::types::{ErrorKind, Record, Status, StepKind, TaskId, TaskSummary, Timestamp};
+use dtq_core::types::{ErrorKind, Record, ScheduleOrigin, Status, StepKind, TaskSummary, Timestamp};
 use dtq_runtime::admin::TaskFilter;
 use dtq_runtime::client::Client;
-use dtq_runtime::workflow::attempt::QUICK_RETRIES;
 
 use super::error::{CommonError, ErrorState, Selection};
 use super::grouping::{Alike, by_error};
-use super::sample::{MIN_FAILURES, RecentSuccesses, Sample, failed_at, latest_successes, names_of};
+use super::sample::{MIN_FAILURES, RecentSuccesses, Sample, failed_at, is_stuck, names_of};
 use super::series::{INTERVAL, TaskSeries};
 use super::versions::Evidence;
+use super::{MAX_SHOWN, isolation};
 use crate::common::groups::queued_in;
 use crate::common::overview::{Overview, QueueState};
 
@@ -20,12 +21,11 @@ use crate::common::overview::{Overview, QueueState};
 /// as many that have stopped.
 const MAX_INVESTIGATED: usize = 5;
 
-/// A busy service always has tasks that fail once and succeed seconds later. A first failure only counts towards a
-/// problem if it delays its task for this long.
-const LONG_BACKOFF: Duration = Duration::from_secs(60);
+/// The successes of this many task names are read for an error.
+const NAMES_PER_ERROR: usize = 2;
 
-/// The number of failed attempts after which a single workflow is a problem. An outage of the store causes fewer.
-const MAX_WORKFLOW_FAILURES: u32 = 3;
+/// A single task that has been failing for this long is a problem.
+const LONG_FAILURE: Duration = Duration::from_secs(30 * 60);
 
 /// The attempt from which a single task that loses its worker is a problem. A deployment may kill it once.
 const CRASH_LOOP_ATTEMPT: u32 = 3;
@@ -48,43 +48,84 @@ pub(super) struct Investigation<'a> {
     pub(super) horizon: Timestamp,
 }
 
+/// What the groups of a queue's failing tasks show.
+#[derive(Default)]
+struct Groups<'a> {
+    /// The tasks of each group that is paused, or that fails while the others succeed.
+    separate: BTreeMap<&'a str, Vec<&'a TaskSummary>>,
+    /// The task names that succeed in most groups.
+    healthy_names: BTreeSet<&'a str>,
+}
+
 impl Investigation<'_> {
     pub(super) async fn recent_errors(&self, sample: &Sample) -> Result<Vec<CommonError>, StoreError> {
-        let mut errors = Vec::new();
         let mut successes = RecentSuccesses::default();
+        let groups = self.compare_groups(sample, &mut successes).await?;
+        let separate: BTreeSet<_> = groups.separate.values().flatten().map(|task| &task.id).collect();
+        let common = by_error(sample.tasks.iter().filter(|task| !separate.contains(&task.id)));
+        let of_groups = groups.separate.values().flat_map(|tasks| by_error(tasks.iter().copied()));
+
+        let mut errors = Vec::new();
         let (mut ongoing, mut stopped) = (0, 0);
         let is_new = |task: &&TaskSummary| failed_at(task).is_none_or(|at| self.overview.now().since(at) < LONG_QUIET);
-        for same_error in by_error(&sample.tasks) {
-            let rank = if same_error.tasks.iter().any(is_new) { &mut ongoing } else { &mut stopped };
+        for alike in common.into_iter().chain(of_groups) {
+            let Some(mut error) = self.describe(&alike, sample) else { continue };
+            let is_separate = separate.contains(&error.example);
+            let rank = if alike.tasks.iter().any(is_new) { &mut ongoing } else { &mut stopped };
             *rank += 1;
-            let is_investigated = *rank <= MAX_INVESTIGATED;
-            if is_investigated {
-                successes.read_for(self.client, self.queue, &same_error.tasks).await?;
+            if *rank <= MAX_SHOWN {
+                self.check_cleanup(&mut error).await?;
             }
-            let candidates = candidates(&same_error, sample);
-            for alike in same_error.split_by_group(self.queue, sample, &successes.tasks) {
-                let Some(mut error) = self.describe(&alike, &candidates, sample) else { continue };
-                if is_investigated {
-                    self.find_cause(&mut error, &alike, &successes.tasks).await?;
-                    error.unfinished_saga = self.unfinished_saga(&error).await?;
+            if *rank <= MAX_INVESTIGATED && !is_separate {
+                for name in error.names.iter().take(NAMES_PER_ERROR) {
+                    let Some(task) = alike.tasks.iter().find(|task| task.task == *name) else { continue };
+                    successes.like(self.client, task).await?;
                 }
-                error.state = self.state(&error, &alike, &successes.tasks).await?;
-                errors.push(error);
+                self.find_cause(&mut error, &alike, &successes).await?;
             }
+            let others_succeed = error.names.iter().all(|name| groups.healthy_names.contains(&**name));
+            // The time series cannot tell an outage from the retries of a few groups.
+            error.is_outage &= !others_succeed || groups.separate.is_empty();
+            let is_isolated = others_succeed && error.group.is_some();
+            error.state = self.state(&error, &alike, is_isolated, &successes).await?;
+            errors.push(error);
         }
         Ok(errors)
     }
 
+    async fn compare_groups<'a>(
+        &self,
+        sample: &'a Sample,
+        successes: &mut RecentSuccesses,
+    ) -> Result<Groups<'a>, StoreError> {
+        let mut found = Groups::default();
+        for (name, mut groups) in isolation::by_name(sample) {
+            let persistent = groups.values().find(|group| group.is_persistent()).map(|group| group.tasks[0]);
+            let paused = Vec::from_iter(groups.keys().filter(|group| self.queue.groups.is_paused(group)).copied());
+            let mut separate = Vec::from_iter(paused.iter().filter_map(|group| groups.remove_entry(group)));
+            if let Some(task) = persistent
+                && let Some(isolated) = isolation::isolated(&groups, successes.like(self.client, task).await?)
+            {
+                found.healthy_names.insert(name);
+                separate.extend(isolated.iter().filter_map(|group| groups.remove_entry(group)));
+            }
+            for (group, failing) in separate {
+                found.separate.entry(group).or_default().extend(failing.tasks);
+            }
+        }
+        Ok(found)
+    }
+
     pub(super) fn old_errors(&self, sample: &Sample) -> Vec<CommonError> {
-        let errors = by_error(&sample.tasks);
-        errors.iter().filter_map(|alike| self.describe(alike, &candidates(alike, sample), sample)).collect()
+        by_error(&sample.tasks).iter().filter_map(|alike| self.describe(alike, sample)).collect()
     }
 
     /// Describes tasks as far as their summaries tell. Returns `None` if there are none.
-    fn describe(&self, alike: &Alike<'_>, candidates: &[&TaskSummary], sample: &Sample) -> Option<CommonError> {
+    fn describe(&self, alike: &Alike<'_>, sample: &Sample) -> Option<CommonError> {
         let Alike { kind, pattern, tasks } = alike;
         let latest = tasks.iter().max_by_key(|task| failed_at(task))?;
-        let is_old = latest.finished_at.is_some_and(|at| at < self.horizon);
+        let is_owed = *kind == ErrorKind::Cleanup;
+        let is_old = !is_owed && latest.finished_at.is_some_and(|at| at < self.horizon);
         let names = names_of(tasks);
         let group = if tasks.iter().all(|task| task.group == latest.group) { latest.group.clone() } else { None };
 
@@ -97,17 +138,17 @@ impl Investigation<'_> {
             filter.group.clone_from(&group);
             match status {
                 Status::DeadLettered if is_old => filter.finished_before = Some(self.horizon.into()),
-                Status::DeadLettered => filter.finished_since = Some(self.horizon.into()),
+                Status::DeadLettered if !is_owed => filter.finished_since = Some(self.horizon.into()),
                 _ => {}
             }
-            let selected = candidates.iter().filter(|task| filter.matches(task, self.overview.now())).count() as u64;
             filter.error_pattern.clone_from(pattern);
+            let selected = sample.tasks.iter().filter(|task| filter.matches(task, self.overview.now())).count() as u64;
             let own = tasks.iter().filter(|task| task.status == status);
             let latest = own.clone().max_by_key(|task| failed_at(task)).map(|task| task.id.clone());
             Selection { count: own.count() as u64, latest, filter, selected }
         };
         let count = |is_counted: fn(&TaskSummary) -> bool| tasks.iter().filter(|task| is_counted(task)).count() as u64;
-        let unfinished: Vec<_> = tasks.iter().copied().filter(|task| !task.status.is_terminal()).collect();
+        let unfinished = count(|task| !task.status.is_terminal());
         let retrying = tasks.iter().filter(|task| task.status == Status::Retrying);
         let limit = self.queue.limits.tasks.iter().find(|limit| limit.task == latest.task);
         let cooled_down = group.as_ref().filter(|_| *kind == ErrorKind::RateLimited);
@@ -119,8 +160,8 @@ impl Investigation<'_> {
             example: latest.id.clone(),
             message: latest.last_failure.as_ref()?.message.clone(),
             count: tasks.len() as u64,
-            unfinished: unfinished.len() as u64,
-            stuck: unfinished.iter().filter(|task| is_stuck(task, *kind)).count() as u64,
+            unfinished,
+            stuck: count(is_stuck),
             retries: select(Status::Retrying),
             dead_letters: select(Status::DeadLettered),
             requeue_refusal: None,
@@ -131,15 +172,17 @@ impl Investigation<'_> {
             group,
             steps: count(|task| task.is_step && !task.status.is_terminal()),
             failed_steps: count(|task| task.is_step && task.status.is_terminal()),
-            tasks_behind: sample.count_behind(&unfinished) + queued.saturating_sub(unfinished.len() as u64),
-            is_partial: sample.is_partial,
+            tasks_behind: sample.behind(tasks).len() as u64 + queued.saturating_sub(unfinished),
+            is_partial: if is_owed { sample.has_more_sagas } else { sample.is_partial },
             first_failure_at: tasks.iter().filter_map(|task| failed_at(task)).min(),
             last_failure_at: failed_at(latest),
             last_due_at: retrying.filter_map(|task| task.due_at).max(),
             versions: Vec::new(),
             suspect: None,
             is_outage: false,
-            is_handled: false,
+            has_outage_ended: false,
+            is_handled: *kind == ErrorKind::Undone,
+            is_cleanup: false,
             has_limit_override: limit.is_some_and(|limit| limit.concurrency_override.is_some()),
             state: if is_old { ErrorState::Old } else { ErrorState::Minor },
         })
@@ -150,12 +193,12 @@ impl Investigation<'_> {
         &self,
         error: &mut CommonError,
         alike: &Alike<'_>,
-        successes: &[TaskSummary],
+        successes: &RecentSuccesses,
     ) -> Result<(), StoreError> {
         let Self { client, overview, queue, .. } = self;
         // Beside a good version, most tasks that failed on a bad one have already recovered.
         let mut affected = alike.tasks.clone();
-        affected.extend(successes.iter().filter(|task| covers(error, task) && alike.matches(task)));
+        affected.extend(successes.of(error).into_iter().filter(|task| alike.matches(task)));
         let is_frequent = affected.len() as u64 >= MIN_FAILURES;
         let mut evidence = Evidence::read(client, overview, affected, error.pattern.as_deref()).await?;
 
@@ -166,6 +209,7 @@ impl Investigation<'_> {
                 let around = outage.start.minus(INTERVAL)..outage.end.plus(INTERVAL);
                 let during = alike.tasks.iter().filter_map(|task| task.status_since).filter(|at| around.contains(at));
                 error.is_outage = during.count() as u64 >= MIN_FAILURES;
+                error.has_outage_ended = series.has_worked(outage.end..Timestamp::MAX);
                 // A sample of the newest dead letters does not reach back to the start.
                 if error.is_outage && error.is_partial {
                     evidence.first_at = evidence.first_at.min(Some(outage.start.plus(INTERVAL)));
@@ -178,45 +222,79 @@ impl Investigation<'_> {
         }
         error.first_failure_at = error.first_failure_at.into_iter().chain(evidence.first_at).min();
         error.last_failure_at = error.last_failure_at.max(evidence.last_at);
-        error.is_handled = error.failed_steps == error.count && evidence.is_handled(client).await?;
-        error.versions = Vec::from_iter(evidence.versions);
+        error.is_handled |= !error.is_cleanup && error.failed_steps > 0 && evidence.is_handled(client).await?;
+        if overview.versions.len() > 1 {
+            error.versions = Vec::from_iter(evidence.versions);
+        }
         Ok(())
     }
 
-    /// A saga reports a failed cleanup only when its other steps have ended, which can take as long as their retries.
-    async fn unfinished_saga(&self, error: &CommonError) -> Result<Option<TaskId>, StoreError> {
-        if error.failed_steps == 0 {
-            return Ok(None);
+    /// Finds out whether the example is a compensation or a final step. A saga reports a failed one only when its other
+    /// steps have ended, which can take as long as their retries.
+    async fn check_cleanup(&self, error: &mut CommonError) -> Result<(), StoreError> {
+        if error.steps + error.failed_steps == 0 {
+            return Ok(());
         }
-        let example = self.client.get(&error.example).await?;
-        let cleanup = example.filter(|task| task.status == Status::Failed && task.step_kind == Some(StepKind::Cleanup));
-        let Some(saga) = cleanup.and_then(|task| task.parent) else { return Ok(None) };
+        let cleanup = self.client.get(&error.example).await?.filter(|task| task.step_kind == Some(StepKind::Cleanup));
+        error.is_cleanup = cleanup.is_some();
+        let Some(saga) = cleanup.filter(|task| task.status == Status::Failed).and_then(|task| task.parent) else {
+            return Ok(());
+        };
         // A requeue of the saga repeats the cleanup.
         let is_waiting = |saga: &Record| {
             !saga.status.is_terminal() && saga.requeued.is_none_or(|requeue| Some(requeue.at) < error.last_failure_at)
         };
-        Ok(self.client.get(&saga).await?.filter(is_waiting).map(|saga| saga.id))
+        error.unfinished_saga = self.client.get(&saga).await?.filter(is_waiting).map(|saga| saga.id);
+        Ok(())
     }
 
+    /// `is_isolated` is true if the tasks are in one group, and most other groups succeed.
     async fn state(
         &self,
         error: &CommonError,
         alike: &Alike<'_>,
-        successes: &[TaskSummary],
+        is_isolated: bool,
+        successes: &RecentSuccesses,
     ) -> Result<ErrorState, StoreError> {
-        if error.is_about_cleanups() {
+        if error.is_about_cleanups() || error.kind.postpones() && error.unfinished > 0 {
             return Ok(ErrorState::Failing);
         }
-        let is_significant = is_significant(error, &alike.tasks) || self.stays_rate_limited(alike);
-        Ok(if self.is_paused(error) && (is_significant || error.unfinished > 0) {
-            ErrorState::Paused
-        } else if !is_significant {
-            ErrorState::Minor
-        } else if error.is_version_replaced(self.overview) || self.is_over(error, alike, successes).await? {
+        if self.is_paused(error) && (error.unfinished > 0 || error.count >= MIN_FAILURES && !error.is_handled) {
+            return Ok(ErrorState::Paused);
+        }
+        if is_isolated && !error.is_cleanup && error.kind != ErrorKind::WorkerLost {
+            let is_persistent = error.stuck > 0 || error.count + error.tasks_behind >= MIN_FAILURES;
+            return Ok(if is_persistent { ErrorState::Isolated } else { ErrorState::Minor });
+        }
+        let is_significant = is_significant(error, &alike.tasks)
+            || self.stays_rate_limited(alike)
+            || self.is_failed_schedule(error, successes)
+            || self.has_lasted(alike).await?;
+        Ok(if !is_significant {
+            if error.is_handled { ErrorState::Handled } else { ErrorState::Minor }
+        } else if error.is_version_replaced(self.overview) || self.is_over(error, alike, successes) {
             ErrorState::Recovering
         } else {
             ErrorState::Failing
         })
+    }
+
+    /// Returns true if the latest run of a declared schedule has become a dead letter. No caller would notice that.
+    fn is_failed_schedule(&self, error: &CommonError, successes: &RecentSuccesses) -> bool {
+        let mut schedules = self.queue.schedules.iter().map(|info| &info.schedule);
+        error.dead_letters.count > 0
+            && schedules.any(|own| own.origin == ScheduleOrigin::Code && error.names.contains(&own.spec.task))
+            && successes.of(error).iter().all(|task| task.finished_at < error.last_failure_at)
+    }
+
+    /// Returns true if the task with the most attempts has been failing for a long time.
+    async fn has_lasted(&self, alike: &Alike<'_>) -> Result<bool, StoreError> {
+        let is_long = |since| Some(self.overview.now().since(since)).min(self.queue.failing_for) >= Some(LONG_FAILURE);
+        let old = alike.tasks.iter().filter(|task| is_stuck(task) && is_long(task.enqueued_at));
+        let Some(task) = old.max_by_key(|task| task.attempt) else { return Ok(false) };
+        // A record keeps only the latest attempts.
+        let attempts = self.client.get(&task.id).await?.map(|task| task.attempts).unwrap_or_default();
+        Ok(attempts.iter().rfind(|attempt| attempt.number == 1).is_none_or(|first| is_long(first.ended_at)))
     }
 
     /// The wait alone does not tell, because a task may have spent it in a backlog.
@@ -234,77 +312,31 @@ impl Investigation<'_> {
     }
 
     /// Returns true if the error has stopped, and tasks have succeeded since. Silence alone may be a backoff.
-    async fn is_over(
-        &self,
-        error: &CommonError,
-        alike: &Alike<'_>,
-        successes: &[TaskSummary],
-    ) -> Result<bool, StoreError> {
-        let Some(last_failure) = error.last_failure_at else { return Ok(false) };
+    fn is_over(&self, error: &CommonError, alike: &Alike<'_>, successes: &RecentSuccesses) -> bool {
+        let Some(last_failure) = error.last_failure_at else { return false };
         let quiet = self.overview.now().since(last_failure);
-        if quiet < MIN_QUIET {
-            return Ok(false);
+        // An error that is occasional again, such as a declined card, never stops.
+        if error.has_outage_ended && error.stuck == 0 || quiet >= LONG_QUIET && error.unfinished == 0 {
+            return true;
         }
-        if quiet >= LONG_QUIET && error.unfinished == 0 {
-            return Ok(true);
-        }
-
-        let mut successes = successes.to_vec();
-        // The successes of a small group are rarely among the latest of all groups.
-        if let Some(group) = &error.group {
-            successes = latest_successes(self.client, self.queue, &error.names[0], Some(group)).await?;
-        }
-        successes.retain(|task| covers(error, task) && task.finished_at > Some(last_failure));
+        let later =
+            Vec::from_iter(successes.of(error).into_iter().filter(|task| task.finished_at > Some(last_failure)));
         // An error that spared most calls may depend on their arguments, so only a retry can show that it is gone.
         let do_new_calls_count = error.is_outage || error.group.is_some();
-        Ok(successes.iter().any(|task| alike.matches(task))
-            || (do_new_calls_count && successes.len() as u64 >= MIN_FAILURES))
+        quiet >= MIN_QUIET
+            && (later.iter().any(|task| alike.matches(task))
+                || do_new_calls_count && later.len() as u64 >= MIN_FAILURES)
     }
-}
-
-/// Returns the tasks that a filter with the pattern of an error can select. Computing their patterns again would be
-/// slow.
-fn candidates<'a>(same_error: &Alike<'a>, sample: &'a Sample) -> Vec<&'a TaskSummary> {
-    if same_error.pattern.is_some() { same_error.tasks.clone() } else { Vec::from_iter(&sample.tasks) }
-}
-
-/// Returns true if a task has one of the names of an error, and its group if it has one.
-fn covers(error: &CommonError, task: &TaskSummary) -> bool {
-    error.names.contains(&task.task) && (error.group.is_none() || error.group == task.group)
 }
 
 fn is_significant(error: &CommonError, tasks: &[&TaskSummary]) -> bool {
-    let is_stuck_workflow = |task: &&TaskSummary| {
-        task.policy.workflow && task.status == Status::Retrying && task.attempt >= MAX_WORKFLOW_FAILURES
-    };
+    let are_many_stuck = error.stuck > 0 && error.stuck + error.tasks_behind >= MIN_FAILURES;
     match error.kind {
         ErrorKind::RateLimited => false,
         ErrorKind::Blocked => error.stuck > 0,
-        // A workflow may expect an error, such as a declined card, but not one that a deployment has introduced.
-        _ if error.is_handled => error.suspect.is_some(),
         ErrorKind::WorkerLost if tasks.iter().any(|task| task.attempt >= CRASH_LOOP_ATTEMPT) => true,
-        _ if error.is_outage || error.suspect.is_some() || tasks.iter().any(is_stuck_workflow) => true,
-        // Postponements do not count as attempts.
-        kind if kind.postpones() => error.unfinished >= MIN_FAILURES,
-        _ => error.stuck > 0 && error.stuck + error.tasks_behind >= MIN_FAILURES,
+        // A workflow may expect an error, such as a declined card, but not an outage that a deployment has caused.
+        _ if error.is_handled => are_many_stuck || error.is_outage && error.suspect.is_some(),
+        _ => are_many_stuck || error.is_outage || error.suspect.is_some(),
     }
-}
-
-/// Returns true unless an unfinished task will probably succeed soon. `kind` is that of its error.
-fn is_stuck(task: &TaskSummary, kind: ErrorKind) -> bool {
-    // During a deployment, the quick retries of a blocked workflow reach a suitable worker.
-    if kind == ErrorKind::Blocked {
-        return task.status == Status::Retrying && task.attempt > QUICK_RETRIES;
-    }
-    // A retry that is running will probably succeed, unless the task hangs or crashes its worker.
-    if task.status == Status::Running && !matches!(kind, ErrorKind::Timeout | ErrorKind::WorkerLost) {
-        return false;
-    }
-    let has_long_backoff = match (failed_at(task), task.due_at) {
-        (Some(failed), Some(due)) => due.since(failed) >= LONG_BACKOFF,
-        _ => false,
-    };
-    // The number of the attempt goes up when the retry is due.
-    let failures = if task.status == Status::Retrying { task.attempt } else { task.attempt.saturating_sub(1) };
-    failures > 1 || has_long_backoff
 }

@@ -1,15 +1,19 @@
 //! What is failing: the tasks whose last attempt failed, grouped by their error.
 //!
-//! `sample.rs` reads the retries and the dead letters, `grouping.rs` sorts them, and `investigation.rs` finds out what
-//! they have in common and whether they need attention. The Overview, the Failures page, `doctor`, the `failures`
-//! command and the `dtq_failing_tasks` metric all show that result.
+//! `sample.rs` reads the retries and the dead letters, `isolation.rs` finds the groups that fail while the others
+//! succeed, and `grouping.rs` sorts the tasks by their error. `investigation.rs` finds out what they have in common and
+//! whether they need attention. The Overview, the Failures page, `doctor`, the `failures` command and the metrics all
+//! show that result.
 
 mod error;
 mod grouping;
 mod investigation;
+mod isolation;
 mod sample;
 mod series;
 mod versions;
+
+use std::collections::HashSet;
 
 use dtq_core::store::StoreError;
 use dtq_core::types::{ErrorKind, QueueName, TaskSummary};
@@ -61,14 +65,21 @@ impl Failures {
         )
     }
 
-    /// Returns true if a queue has failing tasks, and an operator has paused all of them.
-    pub(super) fn are_all_paused(&self, queue: &QueueName) -> bool {
-        let mut errors = self.in_queue(queue).filter(|error| error.unfinished > 0).peekable();
-        errors.peek().is_some() && errors.all(|error| error.state == ErrorState::Paused)
+    /// Returns the groups that fail while the others succeed, the most affected first.
+    pub(super) fn isolated_groups(&self, queue: &QueueName) -> Vec<String> {
+        let mut seen = HashSet::new();
+        let isolated = self.in_queue(queue).filter(|error| error.state == ErrorState::Isolated);
+        isolated.filter_map(|error| error.group.clone()).filter(|group| seen.insert(group.clone())).collect()
+    }
+
+    /// Returns the number of errors for which a person must act.
+    #[cfg(feature = "web")]
+    pub(crate) fn problems(&self) -> u64 {
+        self.errors.iter().filter(|error| error.is_problem()).count() as u64
     }
 
     /// Returns the errors of workflows that stay blocked.
-    pub(crate) fn blocked(&self) -> impl Iterator<Item = &CommonError> {
+    pub(super) fn blocked(&self) -> impl Iterator<Item = &CommonError> {
         self.errors.iter().filter(|error| error.kind == ErrorKind::Blocked && error.stuck > 0)
     }
 

@@ -1,14 +1,16 @@
 //! Reads the tasks of a queue whose last attempt failed, and the tasks that wait behind them, at a bounded cost.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
 use dtq_core::store::StoreError;
 use dtq_core::types::{ErrorKind, Limit, Record, Status, TaskId, TaskLimit, TaskSummary, Timestamp};
 use dtq_runtime::client::Client;
 use dtq_runtime::worker::MAX_UNDECODABLE_DELAY;
+use dtq_runtime::workflow::attempt::QUICK_RETRIES;
 
+use super::error::CommonError;
 use crate::common::overview::{CheckDepth, QueueState};
 
 /// Fewer tasks with the same error are no problem.
@@ -16,6 +18,10 @@ pub(in crate::diagnostics) const MIN_FAILURES: u64 = 5;
 
 /// Bounds a search among finished tasks, which would otherwise examine 25,000 of them before it gives up.
 pub(super) const MAX_SCAN: usize = 100;
+
+/// A busy service always has tasks that fail once and succeed seconds later. A first failure only counts towards a
+/// problem if it delays its task for this long.
+const LONG_BACKOFF: Duration = Duration::from_secs(60);
 
 /// How many dead letters a light check reads at a time.
 const PAGE: usize = 100;
@@ -27,9 +33,11 @@ const LONGEST_POSTPONEMENT: Duration = MAX_UNDECODABLE_DELAY.saturating_mul(2);
 pub(super) struct Sample {
     pub(super) tasks: Vec<TaskSummary>,
     /// The tasks that cannot start before a failing one has finished.
-    behind: HashMap<Line, Vec<TaskId>>,
+    behind: HashMap<Line, Vec<TaskSummary>>,
     /// True if there are probably more failing tasks, or more tasks behind them.
     pub(super) is_partial: bool,
+    /// The same for the sagas that could not clean up, which are read separately.
+    pub(super) has_more_sagas: bool,
 }
 
 /// The tasks of one name that run one after the other.
@@ -73,7 +81,7 @@ impl Sample {
             for task in &tasks {
                 for line in lines_of(task) {
                     if task.waits_for.as_deref() == Some(line.waits_for) && lines.contains(&line) {
-                        sample.behind.entry(line).or_default().push(task.id.clone());
+                        sample.behind.entry(line).or_default().push(task.clone());
                     }
                 }
             }
@@ -84,7 +92,7 @@ impl Sample {
 
     /// Adds up to `size` of the newest dead letters, and as many tasks that failed without becoming one, such as steps.
     /// Returns the dead letters from before `horizon` as a separate sample. A light check stops after the first page
-    /// that has one.
+    /// that has one. A saga that could not clean up is never old.
     pub(super) async fn add_finished(
         &mut self,
         client: &Client,
@@ -97,13 +105,16 @@ impl Sample {
         let mut old = Self::default();
         if queue.stats.dead_letters > 0 {
             let letters = tasks().status(Status::DeadLettered);
+            let sagas = letters.clone().error_kind(ErrorKind::Cleanup).page(None, size).await?;
+            self.has_more_sagas = sagas.next.is_some();
+            self.tasks.extend(sagas.tasks);
             let (mut read, mut after) = (0, None::<String>);
             loop {
                 let limit = if depth == CheckDepth::Light { PAGE.min(size - read) } else { size - read };
                 let page = letters.page(after.as_deref(), limit).await?;
                 read += page.tasks.len();
                 after = page.next;
-                for letter in page.tasks {
+                for letter in page.tasks.into_iter().filter(|letter| kind_of(letter) != Some(ErrorKind::Cleanup)) {
                     let is_old = letter.finished_at < Some(horizon);
                     if is_old { old.tasks.push(letter) } else { self.tasks.push(letter) }
                 }
@@ -125,12 +136,17 @@ impl Sample {
         Ok(old)
     }
 
-    /// Returns the number of tasks that wait behind these.
-    pub(super) fn count_behind(&self, tasks: &[&TaskSummary]) -> u64 {
-        let lines: HashSet<_> = tasks.iter().copied().flat_map(lines_of).collect();
-        let behind: HashSet<_> = lines.iter().filter_map(|line| self.behind.get(line)).flatten().collect();
-        behind.len() as u64
+    /// Returns the tasks that wait behind these.
+    pub(super) fn behind(&self, tasks: &[&TaskSummary]) -> HashMap<&TaskId, &TaskSummary> {
+        let unfinished = tasks.iter().copied().filter(|task| !task.status.is_terminal());
+        let lines: HashSet<_> = unfinished.flat_map(lines_of).collect();
+        lines.iter().filter_map(|line| self.behind.get(line)).flatten().map(|task| (&task.id, task)).collect()
     }
+}
+
+/// Returns the kind of a task's last error.
+pub(super) fn kind_of(task: &TaskSummary) -> Option<ErrorKind> {
+    task.last_failure.as_ref().map(|failure| failure.kind)
 }
 
 /// Returns at most how many tasks have failed in the last hour without becoming a dead letter.
@@ -150,51 +166,52 @@ pub(super) fn names_of(tasks: &[&TaskSummary]) -> Vec<String> {
     names
 }
 
-/// Returns the latest successes of a task name, in one group or in all.
-pub(super) async fn latest_successes(
-    client: &Client,
-    queue: &QueueState,
-    name: &str,
-    group: Option<&str>,
-) -> Result<Vec<TaskSummary>, StoreError> {
-    const COUNT: usize = 50;
-
-    let mut successes = client.queue(&queue.name).tasks().status(Status::Succeeded).task(name).newest_first();
-    if let Some(group) = group {
-        successes = successes.group(group);
-    }
-    Ok(successes.max_scan(MAX_SCAN).page(None, COUNT).await?.tasks)
-}
-
 /// The latest successes of the task names that are failing. They show which groups work, and whether retries succeed.
 #[derive(Default)]
-pub(super) struct RecentSuccesses {
-    names: BTreeSet<String>,
-    pub(super) tasks: Vec<TaskSummary>,
-}
+pub(super) struct RecentSuccesses(BTreeMap<String, Vec<TaskSummary>>);
 
 impl RecentSuccesses {
-    const NAMES_PER_ERROR: usize = 2;
-
-    /// Adds the successes of the most frequent names among these tasks.
-    pub(super) async fn read_for(
-        &mut self,
-        client: &Client,
-        queue: &QueueState,
-        failing: &[&TaskSummary],
-    ) -> Result<(), StoreError> {
-        for name in names_of(failing).into_iter().take(Self::NAMES_PER_ERROR) {
-            if self.names.insert(name.clone()) {
-                self.tasks.extend(latest_successes(client, queue, &name, None).await?);
-            }
+    /// Returns those with the name of a failing task, and reads them if necessary.
+    pub(super) async fn like(&mut self, client: &Client, task: &TaskSummary) -> Result<&[TaskSummary], StoreError> {
+        if !self.0.contains_key(&task.task) {
+            // It takes more tasks to compare groups.
+            let count = if task.group.is_some() { 200 } else { 50 };
+            let tasks = client.queue(task.id.queue()).tasks().status(Status::Succeeded).task(&task.task);
+            self.0.insert(task.task.clone(), tasks.newest_first().max_scan(MAX_SCAN).page(None, count).await?.tasks);
         }
-        Ok(())
+        Ok(&self.0[&task.task])
+    }
+
+    /// Returns those that have been read for the task names of an error, in its group if it has one.
+    pub(super) fn of(&self, error: &CommonError) -> Vec<&TaskSummary> {
+        let tasks = error.names.iter().filter_map(|name| self.0.get(name)).flatten();
+        tasks.filter(|task| error.group.is_none() || error.group == task.group).collect()
     }
 }
 
 /// Returns when a task failed. That is unknown while its retry is queued or running.
 pub(super) fn failed_at(task: &TaskSummary) -> Option<Timestamp> {
     if matches!(task.status, Status::Retrying | Status::Delayed) { task.status_since } else { task.finished_at }
+}
+
+/// Returns true if a task is unfinished, and will probably not succeed soon.
+pub(super) fn is_stuck(task: &TaskSummary) -> bool {
+    let Some(kind) = kind_of(task).filter(|_| !task.status.is_terminal()) else { return false };
+    // During a deployment, the quick retries of a blocked workflow reach a suitable worker.
+    if kind == ErrorKind::Blocked {
+        return task.status == Status::Retrying && task.attempt > QUICK_RETRIES;
+    }
+    // A retry that is running will probably succeed, unless the task hangs or crashes its worker.
+    if task.status == Status::Running && !matches!(kind, ErrorKind::Timeout | ErrorKind::WorkerLost) {
+        return false;
+    }
+    let has_long_backoff = match (failed_at(task), task.due_at) {
+        (Some(failed), Some(due)) => due.since(failed) >= LONG_BACKOFF,
+        _ => false,
+    };
+    // The number of the attempt goes up when the retry is due.
+    let failures = if task.status == Status::Retrying { task.attempt } else { task.attempt.saturating_sub(1) };
+    failures > 1 || has_long_backoff
 }
 
 /// Returns true if the last attempt of a task failed. `last_failure` alone does not tell, because a task keeps it after

@@ -44,8 +44,12 @@ impl TaskSeries {
     /// Returns the latest time during which the task was broken.
     pub(super) fn last_outage(&self) -> Option<Range<Timestamp>> {
         let mut outages = self.0.rsplit(|(_, counts)| !is_broken(counts));
-        let outage =
-            outages.find(|points| points.iter().map(|(_, counts)| counts.failures()).sum::<u64>() >= MIN_FAILURES)?;
+        // In a quiet time, a few failures can reach that share by chance. So the first ones do not count.
+        let outage = outages.find(|points| {
+            let counts: AttemptCounts = points.iter().map(|(_, counts)| counts).sum();
+            let excess = counts.failures().saturating_sub(MIN_FAILURES - 1);
+            percent(excess, counts.succeeded + counts.failures()) >= BROKEN_PERCENT
+        })?;
         Some(outage.first()?.0..outage.last()?.0.plus(INTERVAL))
     }
 

@@ -66,11 +66,14 @@ impl Evidence {
         })
     }
 
-    /// Returns true if workflows have succeeded in spite of these steps, and none has ended otherwise.
+    /// Returns true if the examples are steps, and none of their workflows has simply failed. A saga that could not
+    /// clean up has an error of its own.
     pub(super) async fn is_handled(&self, client: &Client) -> Result<bool, StoreError> {
-        let mut ended = records(client, &self.workflows).await?;
-        ended.retain(|workflow| workflow.status.is_terminal());
-        Ok(!ended.is_empty() && ended.iter().all(|workflow| workflow.status == Status::Succeeded))
+        let has_failed = |workflow: &Record| {
+            matches!(workflow.status, Status::Failed | Status::DeadLettered)
+                && !workflow.last_failure().is_some_and(|failure| failure.kind.ends_saga())
+        };
+        Ok(!self.workflows.is_empty() && !records(client, &self.workflows).await?.iter().any(has_failed))
     }
 
     /// Returns the version that probably introduced the error: the error has occurred on no other version, it began

@@ -22,7 +22,8 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
     let client = visit.client();
     let reason = fields.text("reason");
     let queue = || fields.required::<QueueName>("queue").map(|name| client.queue(name));
-    let group = groups::submitted(fields);
+    let groups = groups::submitted(fields);
+    let group = groups.first().cloned().unwrap_or_default();
     let schedules = client.schedules().reason(reason);
     let schedule = || fields.required::<ScheduleId>("schedule");
     let mut back = fields.back();
@@ -36,7 +37,11 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
         "resume-task" => {
             queue()?.set_limits(LimitChanges::new().task_concurrency_as_declared(fields.text("task")), reason).await?;
         }
-        "pause-group" => _ = queue()?.group(group).pause(reason).await?,
+        "pause-group" => {
+            for group in groups {
+                queue()?.group(group).pause(reason).await?;
+            }
+        }
         "resume-group" => _ = queue()?.group(group).resume(reason).await?,
         "limit-group" => {
             let mut changes = changed_limits(fields)?;

@@ -13,8 +13,9 @@ use maud::html;
 
 use super::fields::{parse, parse_filter};
 use super::layout::Page;
-use super::parts::{Severity, next, sentence};
+use super::parts::{head, long_fact, prose};
 use super::visit::Visit;
+use crate::diagnostics::finding::Level;
 use crate::text::phrases::number;
 use crate::web::errors::HttpError;
 
@@ -185,7 +186,8 @@ impl Progress {
             (0, requested) => format!("Cancellation requested for {}.", number(requested)),
             (_, requested) => format!("{done}, cancellation requested for {}.", number(requested)),
         };
-        let page = Page::new("", &headline, sentence(Severity::Plain, &headline, detail, next(buttons)));
+        let facts = html! { @if !detail.is_empty() { (long_fact("Note", prose(detail))) } };
+        let page = Page::new("", &headline, head(Level::Ok, &headline, facts, buttons));
         visit.render(Page { is_live: false, ..page }).into_response()
     }
 }

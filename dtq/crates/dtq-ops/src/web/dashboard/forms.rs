@@ -124,11 +124,8 @@ pub(super) fn pause_or_resume(visit: &Visit, queue: &QueueState) -> Markup {
 pub(super) fn error_buttons(visit: &Visit, error: &CommonError) -> Markup {
     let Some(queue) = visit.queue(&error.queue) else { return html! {} };
     html! {
-        @match error.state {
-            ErrorState::Failing => @if error.may_need_pause() { (pause_tasks_with(visit, queue, error)) },
-            ErrorState::Paused => (resume_tasks_with(visit, queue, error)),
-            ErrorState::Recovering | ErrorState::Minor | ErrorState::Old => {},
-        }
+        @if error.may_need_pause() { (pause_tasks_with(visit, queue, error)) }
+        @if error.state == ErrorState::Paused { (resume_tasks_with(visit, queue, error)) }
         @if error.retries.count > 0 { (retry_now(visit, queue, error)) }
         @if error.can_requeue { (requeue_dead_letters(visit, queue, error)) }
         @if error.is_undone() {
@@ -145,7 +142,7 @@ pub(super) fn error_buttons(visit: &Visit, error: &CommonError) -> Markup {
 
 fn pause_tasks_with(visit: &Visit, queue: &QueueState, error: &CommonError) -> Markup {
     match error.pause_scope() {
-        PauseScope::Group(group) => GroupButtons::new(visit, &queue.name, group).pause("Pause this group"),
+        PauseScope::Group(_) => GroupButtons::new(visit, &queue.name, error.group.as_slice()).pause(),
         PauseScope::Task(task) => {
             let label = format!("Pause {task}");
             let effect =
@@ -166,7 +163,7 @@ fn resume_tasks_with(visit: &Visit, queue: &QueueState, error: &CommonError) -> 
     } else if let Some(group) = &error.group
         && queue.groups.is_paused(group)
     {
-        GroupButtons::new(visit, &queue.name, group).resume()
+        GroupButtons::new(visit, &queue.name, error.group.as_slice()).resume()
     } else {
         html! { @for task in &error.names { (resume_task(visit, &queue.name, task)) } }
     }

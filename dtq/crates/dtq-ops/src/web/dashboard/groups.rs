@@ -10,7 +10,7 @@ use super::parts::{Cell, heads};
 use super::visit::Visit;
 use crate::common::groups;
 use crate::common::overview::QueueState;
-use crate::text::phrases::{by_actor, count, group_name, minute, number, own_limits};
+use crate::text::phrases::{by_actor, count, group_name, list, minute, number, own_limits};
 
 /// The number of overrides on a page.
 const ROWS: usize = 20;
@@ -29,7 +29,7 @@ pub(super) fn busiest(visit: &Visit, queue: &QueueState) -> Markup {
                         @if queue.groups.is_paused(&group.group) {
                             span.status.paused { "paused" }
                         } @else {
-                            (GroupButtons::in_table(visit, &queue.name, &group.group).pause("Pause"))
+                            (GroupButtons::in_table(visit, &queue.name, &group.group).pause())
                         }
                     }
                 } } }
@@ -98,54 +98,57 @@ pub(super) fn forms_for_any(visit: &Visit, queue: &QueueName) -> Markup {
     let limits_help = "Without a task, these limits replace the declared ones of every task, even if those are lower. \
                        If the queue has group limits, leave the task out. Leave a limit empty to keep it.";
     html! {
-        div.actions.more {
-            (form().ask("Pause a group", pause_help, &[("pause-group", "Pause the group")]))
-            (limits.ask("Limit a group", limits_help, &[("limit-group", "Limit the group")]))
-        }
+        (form().ask("Pause a group", pause_help, &[("pause-group", "Pause the group")]))
+        (limits.ask("Limit a group", limits_help, &[("limit-group", "Limit the group")]))
     }
 }
 
-/// Returns the group that a submitted form names. Spaces around it are part of its name.
-pub(super) fn submitted(fields: &Fields) -> String {
-    let listed = fields.get("group_json").and_then(|json| serde_json::from_str(json).ok());
-    listed.unwrap_or_else(|| fields.get("group").unwrap_or_default().to_owned())
+/// Returns the groups that a submitted form names. Spaces around a name are part of it.
+pub(super) fn submitted(fields: &Fields) -> Vec<String> {
+    let listed = fields.get("groups").and_then(|json| serde_json::from_str(json).ok());
+    listed.unwrap_or_else(|| vec![fields.get("group").unwrap_or_default().to_owned()])
 }
 
-/// The buttons for one group.
+/// The buttons for some groups.
 pub(super) struct GroupButtons<'a> {
     visit: &'a Visit,
     queue: &'a QueueName,
-    group: &'a str,
-    class: &'static str,
+    groups: &'a [String],
+    is_in_table: bool,
 }
 
 impl<'a> GroupButtons<'a> {
-    pub(super) fn new(visit: &'a Visit, queue: &'a QueueName, group: &'a str) -> Self {
-        Self { visit, queue, group, class: "button" }
+    pub(super) fn new(visit: &'a Visit, queue: &'a QueueName, groups: &'a [String]) -> Self {
+        Self { visit, queue, groups, is_in_table: false }
     }
 
-    fn in_table(visit: &'a Visit, queue: &'a QueueName, group: &'a str) -> Self {
-        Self { visit, queue, group, class: "plain" }
+    fn in_table(visit: &'a Visit, queue: &'a QueueName, group: &'a String) -> Self {
+        Self { is_in_table: true, ..Self::new(visit, queue, std::slice::from_ref(group)) }
     }
 
-    pub(super) fn pause(&self, label: &str) -> Markup {
-        let effect = format!("The queued tasks of the group “{}” will wait until you resume it.", self.group);
-        self.form().ask(label, &effect, &[("pause-group", "Pause group")])
+    pub(super) fn pause(&self) -> Markup {
+        let label = if self.groups.len() == 1 { "Pause group" } else { "Pause these groups" };
+        let effect = format!("The tasks of {} will wait until you resume them.", self.names());
+        self.form().ask(if self.is_in_table { "Pause" } else { label }, &effect, &[("pause-group", label)])
     }
 
     pub(super) fn resume(&self) -> Markup {
-        let effect = format!("The tasks of the group “{}” can start. It keeps its own limits.", self.group);
+        let effect = format!("The tasks of {} can start. It keeps its own limits.", self.names());
         self.form().ask("Resume", &effect, &[("resume-group", "Resume group")])
     }
 
     pub(super) fn remove_limits(&self) -> Markup {
-        let effect = format!("The limits that the workers declare will apply to the group “{}”.", self.group);
+        let effect = format!("The limits that the workers declare will apply to {}.", self.names());
         self.form().ask("Remove limits", &effect, &[("reset-group", "Remove limits")])
     }
 
+    fn names(&self) -> String {
+        list(&Vec::from_iter(self.groups.iter().map(|group| format!("“{group}”"))))
+    }
+
     fn form(&self) -> Form<'a> {
+        let form = Form::new(self.visit).class(if self.is_in_table { "plain" } else { "button" });
         // A browser would rewrite the line breaks in a plain name.
-        let group = serde_json::Value::from(self.group);
-        Form::new(self.visit).class(self.class).hidden("queue", self.queue).hidden("group_json", group)
+        form.hidden("queue", self.queue).hidden("groups", serde_json::Value::from(self.groups))
     }
 }

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use dtq_core::store::StoreError;
 use maud::{DOCTYPE, Markup, html};
 
-use super::parts::{Severity, fact, sentence};
+use super::parts::{head, long_fact, prose};
 use crate::common::overview::Overview;
-use crate::diagnostics::failures::ErrorState;
+use crate::diagnostics::finding::Level;
 use crate::diagnostics::store::remedy;
 use crate::text::phrases::{number, percent, time_of_day};
 use crate::web::errors::HttpError;
@@ -32,12 +32,12 @@ impl From<HttpError> for Page {
     fn from(error: HttpError) -> Self {
         let (headline, detail) = match error.status() {
             StatusCode::UNAUTHORIZED => ("Log in first.", "The application decides who may see this page."),
-            StatusCode::FORBIDDEN => ("Not permitted:", error.detail()),
-            StatusCode::NOT_FOUND => ("Not found:", error.detail()),
-            _ => ("That did not work:", error.detail()),
+            StatusCode::FORBIDDEN => ("Not permitted.", error.detail()),
+            StatusCode::NOT_FOUND => ("Not found.", error.detail()),
+            _ => ("That did not work.", error.detail()),
         };
-        let severity = if error.status().is_server_error() { Severity::Bad } else { Severity::Plain };
-        let main = sentence(severity, headline, detail, html! {});
+        let level = if error.status().is_server_error() { Level::Problem } else { Level::Ok };
+        let main = head(level, headline, long_fact("Reason", prose(detail)), html! {});
         Self { status: error.status(), is_live: error.status().is_server_error(), ..Self::new("", headline, main) }
     }
 }
@@ -53,13 +53,13 @@ impl Page {
             "The store cannot be used."
         };
         // The error has the address of the store.
-        let main = if role == Role::Operate {
-            let remedy = fact("Remedy", remedy(site.client.store().location(), error));
-            sentence(Severity::Bad, headline, &error.to_string(), remedy)
-        } else {
-            sentence(Severity::Bad, headline, "", html! {})
+        let facts = html! {
+            @if role == Role::Operate {
+                (long_fact("Error", prose(&error.to_string())))
+                (long_fact("Remedy", prose(remedy(site.client.store().location(), error))))
+            }
         };
-        let page = Self::new("", headline, main);
+        let page = Self::new("", headline, head(Level::Problem, headline, facts, html! {}));
         Self { status: StatusCode::SERVICE_UNAVAILABLE, ..page }
     }
 
@@ -72,7 +72,7 @@ impl Page {
     pub(super) fn render(self, site: &Site, state: Option<(&Snapshot, Role)>) -> (StatusCode, Html<Bytes>) {
         let label = &site.dashboard.label;
         let has_problems =
-            self.status.is_server_error() || state.is_some_and(|(snapshot, _)| !snapshot.findings.is_empty());
+            self.status.is_server_error() || state.is_some_and(|(snapshot, _)| snapshot.problems().next().is_some());
         let document = html! {
             (DOCTYPE)
             html lang="en" {
@@ -121,7 +121,7 @@ fn missing_queues(overview: &Overview) -> Markup {
 
 fn header(label: &str, current: &str, snapshot: Option<&Snapshot>) -> Markup {
     let overview = snapshot.map(|snapshot| &snapshot.overview);
-    let failures = snapshot.map_or(0, failures_to_look_at);
+    let failures = snapshot.map_or(0, |snapshot| snapshot.failures.problems());
     html! {
         header {
             a.home href="overview" { b { "dtq" } span { (label) } }
@@ -144,12 +144,6 @@ fn header(label: &str, current: &str, snapshot: Option<&Snapshot>) -> Markup {
             }
         }
     }
-}
-
-/// Returns the number beside the link to the Failures page.
-fn failures_to_look_at(snapshot: &Snapshot) -> u64 {
-    let errors = snapshot.failures.errors.iter();
-    errors.filter(|error| !matches!(error.state, ErrorState::Minor | ErrorState::Old)).map(|error| error.count).sum()
 }
 
 fn about_store(overview: &Overview, role: Role) -> Markup {

@@ -11,7 +11,8 @@ use maud::html;
 
 use super::fields::Fields;
 use super::layout::Page;
-use super::parts::{Severity, sentence};
+use super::parts::head;
+use crate::diagnostics::finding::Level;
 use crate::web::errors::HttpError;
 use crate::web::sessions::{LIFETIME, SESSION_COOKIE};
 use crate::web::{Role, Site};
@@ -25,7 +26,7 @@ pub(super) const MAX_FORM: usize = 64 * 1024;
 pub(super) async fn show(State(site): State<Arc<Site>>, RawQuery(query): RawQuery) -> Response {
     let fields = Fields::read(query.unwrap_or_default().as_bytes());
     if site.authenticator.has_keys() {
-        page(&site, Severity::Plain, "Log in with your API key.", &fields).render(&site, None).into_response()
+        page(&site, Level::Ok, "Log in with your API key.", &fields).render(&site, None).into_response()
     } else {
         Redirect::to(&fields.back()).into_response()
     }
@@ -35,7 +36,7 @@ pub(super) async fn log_in(State(site): State<Arc<Site>>, headers: HeaderMap, fo
     let fields = Fields::read(&form);
     let Some(key) = site.authenticator.key(fields.text("key")).filter(|key| key.access.require(Role::READERS).is_ok())
     else {
-        let page = page(&site, Severity::Bad, "This key is unknown, or may only enqueue tasks.", &fields);
+        let page = page(&site, Level::Problem, "This key is unknown, or may only enqueue tasks.", &fields);
         return Page { status: StatusCode::FORBIDDEN, ..page }.render(&site, None).into_response();
     };
     let session = match site.start_session(key).await {
@@ -66,9 +67,9 @@ pub(super) async fn log_out(State(site): State<Arc<Site>>, headers: HeaderMap) -
     (cleared, Page { is_live: false, ..error.into() }.render(&site, None)).into_response()
 }
 
-fn page(site: &Site, severity: Severity, headline: &str, fields: &Fields) -> Page {
+fn page(site: &Site, level: Level, headline: &str, fields: &Fields) -> Page {
     let main = html! {
-        (sentence(severity, headline, "", html! {}))
+        (head(level, headline, html! {}, html! {}))
         div.filter {
             label for="key" { "Key" }
             form #login method="post" action="login" {

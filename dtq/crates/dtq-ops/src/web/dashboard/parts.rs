@@ -1,9 +1,10 @@
-//! Sentences, statuses and cells that several pages have. `maud` escapes all text.
+//! Headlines, facts, statuses and cells that several pages have. `maud` escapes all text.
 
 use dtq_core::store::StoreError;
 use dtq_core::types::{Status, Timestamp};
 use maud::{Markup, Render, html};
 
+use crate::diagnostics::finding::Level;
 use crate::text::phrases::{self, date, duration, is_near, minute};
 use crate::text::times::absolute;
 use crate::web::errors::HttpError;
@@ -11,41 +12,45 @@ use crate::web::errors::HttpError;
 /// The text of a cell without a value.
 pub(super) const NONE: &str = "–";
 
-/// The colour of a sentence. Only problems have one.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Severity {
-    Plain,
-    Warning,
-    Bad,
-}
+/// The number of characters after which a text is cut.
+const MAX_EXCERPT: usize = 240;
 
-impl Severity {
-    pub(super) fn class(self) -> &'static str {
-        match self {
-            Self::Plain => "",
-            Self::Warning => "paused",
-            Self::Bad => "failing",
-        }
+/// Returns the CSS class for the colour of a level.
+pub(super) fn colour(level: Level) -> &'static str {
+    match level {
+        Level::Problem => "bad",
+        Level::Warning => "warn",
+        Level::Note | Level::Ok => "",
     }
 }
 
-/// Returns the first sentence of a page, which answers its question. `facts` are from [`fact`] and [`next`].
-pub(super) fn sentence(severity: Severity, headline: &str, detail: &str, facts: Markup) -> Markup {
-    html! {
-        section.problem.(severity.class()) {
-            h1 { b { (headline) } " " (detail) }
-            @if !facts.0.is_empty() { dl { (facts) } }
-        }
-    }
+/// Returns the head of a page, which answers its question. `facts` are from [`fact`].
+pub(super) fn head(level: Level, headline: &str, facts: Markup, buttons: Markup) -> Markup {
+    html! { section.lead { h1.(colour(level)) { (headline) } dl.facts { (facts) } div.actions { (buttons) } } }
 }
 
 pub(super) fn fact(label: &str, value: impl Render) -> Markup {
-    html! { dt { (label) } dd { (value) } }
+    html! { div { dt { (label) } dd { (value) } } }
 }
 
-/// Returns the buttons below a sentence.
-pub(super) fn next(buttons: Markup) -> Markup {
-    html! { @if !buttons.0.is_empty() { dt { "Next" } dd.actions { (buttons) } } }
+/// Returns a fact that has a line to itself.
+pub(super) fn long_fact(label: &str, value: impl Render) -> Markup {
+    html! { div.long { dt { (label) } dd { (value) } } }
+}
+
+/// Returns a text with the parts between backticks as code.
+pub(super) fn prose(text: &str) -> Markup {
+    let parts = if text.matches('`').count().is_multiple_of(2) { text.split('`').collect() } else { vec![text] };
+    html! { @for (index, part) in parts.iter().enumerate() { @if index % 2 == 1 { code { (part) } } @else { (part) } } }
+}
+
+/// Returns the message of an error. A long one is cut, and opens with a click.
+pub(super) fn message(text: &str) -> Markup {
+    let start = excerpt(text);
+    html! {
+        @if start == text.trim_end() { span.message { (prose(&start)) } }
+        @else { details.message { summary { span { (prose(&start)) } } (prose(text)) } }
+    }
 }
 
 /// Returns a part of a page, or a sentence in its place if it could not be read.
@@ -65,7 +70,8 @@ pub(super) fn heads(names: &[&str]) -> Markup {
 
 /// Returns the start of a text, on one line.
 pub(super) fn excerpt(text: &str) -> String {
-    text.lines().next().unwrap_or_default().chars().take(160).collect()
+    let start: String = text.lines().next().unwrap_or_default().chars().take(MAX_EXCERPT).collect();
+    if start.len() < text.trim_end().len() { start + "…" } else { start }
 }
 
 /// A cell with a number or a time.
@@ -110,12 +116,9 @@ impl Cell {
         Self { label: Some(label), ..self }
     }
 
-    pub(super) fn red_if(self, is_bad: bool) -> Self {
-        if is_bad { Self { colour: "bad", ..self } } else { self }
-    }
-
-    pub(super) fn amber_if(self, is_warning: bool) -> Self {
-        if is_warning { Self { colour: "warn", ..self } } else { self }
+    /// Gives it the colour of a finding that it explains, if there is one.
+    pub(super) fn coloured(self, level: Option<Level>) -> Self {
+        Self { colour: level.map_or("", colour), ..self }
     }
 }
 

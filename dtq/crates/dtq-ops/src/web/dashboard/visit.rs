@@ -12,7 +12,7 @@ use dtq_runtime::client::Client;
 use super::fields::{Fields, link};
 use super::layout::Page;
 use crate::common::overview::{Overview, QueueState};
-use crate::diagnostics::finding::Finding;
+use crate::diagnostics::finding::{Finding, Kind, Level};
 use crate::web::errors::HttpError;
 use crate::web::extract::reject_query;
 use crate::web::snapshot::Snapshot;
@@ -96,9 +96,20 @@ impl Visit {
         self.overview().queues.iter().find(|queue| queue.name == *name)
     }
 
-    /// Returns the problems of a queue, the most urgent first.
+    /// Returns the findings of a queue, the most urgent first.
     pub(super) fn findings_of<'a>(&'a self, queue: &'a QueueName) -> impl Iterator<Item = &'a Finding> {
         self.snapshot.findings.iter().filter(move |finding| finding.queue.as_ref() == Some(queue))
+    }
+
+    /// Returns the most urgent problem or warning of a queue.
+    pub(super) fn trouble_of<'a>(&'a self, queue: &'a QueueName) -> Option<&'a Finding> {
+        self.findings_of(queue).find(|finding| finding.level < Level::Note)
+    }
+
+    /// Returns true if the failed attempts of a queue are a problem, so that its charts show them in red.
+    pub(super) fn has_failing_tasks(&self, queue: &QueueName) -> bool {
+        let kinds = [Kind::FailingVersion, Kind::FailingTask, Kind::DeadLetters];
+        self.findings_of(queue).any(|finding| kinds.contains(&finding.kind))
     }
 
     /// Returns the link to this page with other values of some fields.

@@ -14,9 +14,10 @@ use tokio::time::Instant;
 use super::text::Metrics;
 use crate::common::autoscaling::desired_slots;
 use crate::common::overview::{Overview, QueueState};
-use crate::diagnostics::failures::{ErrorState, Failures};
+use crate::diagnostics::failures::Failures;
 use crate::web::Site;
 use crate::web::extract::SiteState;
+use crate::web::snapshot::Snapshot;
 
 /// Shorter than the default timeout of Prometheus, so that it learns of a store that does not reply.
 const TIMEOUT: Duration = Duration::from_secs(8);
@@ -43,7 +44,7 @@ async fn read(site: &Site) -> Result<Metrics, StoreError> {
     let deadline = Instant::now() + TIMEOUT / 2;
     let overview = &site.overview().await?;
     // Listing tasks takes longer than counting them, and must not cost the scrape its other metrics.
-    let failures = tokio::time::timeout_at(deadline, site.failures(overview)).await;
+    let snapshot = tokio::time::timeout_at(deadline, site.snapshot()).await;
     let slots: u64 = overview.workers.iter().map(|worker| u64::from(worker.concurrency)).sum();
     let mut metrics = Metrics::default();
     let labels = &mut lock(&site.labels);
@@ -71,11 +72,12 @@ async fn read(site: &Site) -> Result<Metrics, StoreError> {
             metrics.value(&[("queue", queue)], group.sum(|state| overview.workers_of(&state.name).count() as u64));
         }
     }
-    match failures {
-        Ok(Ok(failures)) => failing_tasks(&mut metrics, &failures, labels),
-        Ok(Err(error)) => tracing::warn!(%error, "the failing tasks could not be read"),
-        Err(_) => tracing::warn!("the failing tasks could not be read in time"),
+    match &snapshot {
+        Ok(Ok(snapshot)) => failing_tasks(&mut metrics, &snapshot.failures, labels),
+        Ok(Err(error)) => tracing::warn!(%error, "the checks for problems failed"),
+        Err(_) => tracing::warn!("the checks for problems did not end in time"),
     }
+    problems(&mut metrics, snapshot.ok().and_then(Result::ok).as_deref(), labels);
     schedules(&mut metrics, overview, labels);
     Ok(metrics)
 }
@@ -160,23 +162,29 @@ fn queues(metrics: &mut Metrics, groups: &BTreeMap<&str, Group<'_>>) {
     longest(metrics.gauge("dtq_queue_oldest_failing_seconds", help), |state| state.failing_for);
 }
 
-/// Adds the errors that need attention. Only the first few have a group or a version, which keeps the number of series
-/// small.
-fn failing_tasks(metrics: &mut Metrics, failures: &Failures, labels: &mut Labels) {
-    const MAX_NAMED: usize = 20;
-
+/// Adds what is red on the Overview. It is a problem too if that is unknown.
+fn problems(metrics: &mut Metrics, snapshot: Option<&Snapshot>, labels: &mut Labels) {
     let mut counts = BTreeMap::<_, u64>::new();
-    for (rank, error) in failures.errors.iter().filter(|error| error.state == ErrorState::Failing).enumerate() {
-        let mut series = vec![("queue", labels.queues.value(error.queue.as_str()))];
-        if rank < MAX_NAMED {
-            series.extend(error.group.as_deref().map(|group| ("group", group)));
-            series.extend(error.suspected_version().map(|version| ("suspected_version", version)));
-        }
-        *counts.entry(series).or_default() += error.count;
+    for finding in snapshot.iter().flat_map(|snapshot| snapshot.problems()) {
+        let mut series = vec![("kind", finding.kind.label())];
+        series.extend(finding.queue.as_ref().map(|queue| ("queue", labels.queues.value(queue.as_str()))));
+        *counts.entry(series).or_default() += 1;
     }
-    metrics.gauge("dtq_failing_tasks", "Tasks whose error needs attention, by its likely cause.");
+    counts.insert(vec![("kind", "unchecked")], snapshot.is_none().into());
+    metrics.gauge("dtq_problems", "Problems for which a person must act, as in `doctor`.");
     for (series, count) in counts {
         metrics.value(&series, count);
+    }
+}
+
+fn failing_tasks(metrics: &mut Metrics, failures: &Failures, labels: &mut Labels) {
+    let mut counts = BTreeMap::<_, u64>::new();
+    for error in &failures.errors {
+        *counts.entry((labels.queues.value(error.queue.as_str()), error.state)).or_default() += error.count;
+    }
+    metrics.gauge("dtq_failing_tasks", "Tasks whose last attempt failed, by the state of their error.");
+    for ((queue, state), count) in counts {
+        metrics.value(&[("queue", queue), ("state", state.as_str())], count);
     }
 }
 

@@ -156,7 +156,8 @@ pub(in crate::web) fn shows_details(kind: Kind, role: Role) -> bool {
                 | Kind::Stalled
                 | Kind::FailingTask
                 | Kind::FailingVersion
-                | Kind::FailingGroup
+                | Kind::FailingGroups
+                | Kind::Handled
                 | Kind::AwaitingRetry
                 | Kind::BlockedWorkflow
                 | Kind::UnreadableSignal
@@ -171,9 +172,8 @@ pub(in crate::web) fn shows_details(kind: Kind, role: Role) -> bool {
                 | Kind::Stopped
                 | Kind::PausedGroup
                 | Kind::StoppedGroup
-                | Kind::Failed
+                | Kind::DeadLetters
                 | Kind::UnknownTask
-                | Kind::FailingForLong
                 | Kind::BlockedWorker
                 | Kind::LongRunning
                 | Kind::LateSchedule

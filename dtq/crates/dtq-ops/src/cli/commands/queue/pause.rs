@@ -19,9 +19,9 @@ pub(in crate::cli) struct Pause {
     #[arg(required = true, value_name = "QUEUE")]
     queues: Vec<QueueName>,
 
-    /// Only this group, such as a tenant
+    /// Only this group, such as a tenant; repeatable
     #[arg(long, value_name = "GROUP")]
-    group: Option<String>,
+    group: Vec<String>,
 
     /// The reason, shown with the pause and in the audit log
     #[arg(long, value_name = "TEXT", default_value = "")]
@@ -37,9 +37,11 @@ impl Pause {
     pub(super) async fn run(&self, session: &mut Session, action: PauseAction) -> CliResult {
         session.warn_about_queues(&self.queues).await?;
         for name in &self.queues {
-            match &self.group {
-                Some(group) => self.on_group(session, name, group, action).await?,
-                None => self.on_queue(session, name, action).await?,
+            if self.group.is_empty() {
+                self.on_queue(session, name, action).await?;
+            }
+            for group in &self.group {
+                self.on_group(session, name, group, action).await?;
             }
         }
         Ok(())

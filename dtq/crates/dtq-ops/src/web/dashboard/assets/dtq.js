@@ -38,8 +38,7 @@ async function refresh() {
   const page = new DOMParser().parseFromString(await response.text(), "text/html");
   if (!page.querySelector("header .home")) throw new Error(`status ${response.status}`);
   if (response.status >= 500 && find("header time")) {
-    const [headline, detail] = page.querySelector("h1").childNodes;
-    return showStale(headline.textContent, detail.textContent);
+    return showStale(page.querySelector("h1").textContent, page.querySelector("dd")?.textContent ?? "");
   }
   if (isInUse()) return;
   find("#stale")?.remove();

@@ -12,11 +12,12 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::common::queues::audit_logs;
+use crate::diagnostics::finding::Level;
 use crate::text::phrases::{count, minute, time_of_day};
 use crate::text::times::absolute;
 use crate::web::dashboard::fields::task_link;
 use crate::web::dashboard::layout::Page;
-use crate::web::dashboard::parts::{Severity, excerpt, or_notice, sentence};
+use crate::web::dashboard::parts::{excerpt, head, or_notice};
 use crate::web::dashboard::visit::Visit;
 use crate::web::errors::HttpError;
 use crate::web::visibility::values;
@@ -33,17 +34,14 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {
     let queues: Vec<_> = visit.overview().queues.iter().map(|queue| queue.name.clone()).collect();
     let entries = merged_actions(&visit, &queues, ROWS).await;
-    let (headline, detail) = match entries.as_deref() {
-        Ok([last, ..]) => (
-            format!("The last manual action was at {}.", minute(last.at, visit.now())),
-            format!("{} {}.", last.actor.name, describe(last)),
-        ),
-        Ok([]) => ("No manual actions.".into(), String::new()),
-        Err(_) => ("Activity".into(), String::new()),
+    let headline = match entries.as_deref() {
+        Ok([last, ..]) => format!("The last manual action was at {}.", minute(last.at, visit.now())),
+        Ok([]) => "No manual actions.".into(),
+        Err(_) => "Activity".into(),
     };
     let events = visit.site.dashboard.events.read(&visit, queues).await;
     let main = html! {
-        (sentence(Severity::Plain, &headline, &detail, html! {}))
+        (head(Level::Ok, &headline, html! {}, html! {}))
         div.two {
             div { (or_notice("Manual actions", entries.map(|entries| action_table(&visit, &entries)))) }
             div { (or_notice("Events", events.map(|events| event_table(&events)))) }

@@ -1,15 +1,14 @@
 //! Failures: what is failing, what has failed permanently, and is it one cause or many?
 
-use dtq_core::types::ErrorKind;
 use maud::{Markup, html};
 
-use crate::diagnostics::failures::{CommonError, ErrorState, MAX_SHOWN};
-use crate::text::phrases::{ago, at_least, count, count_are, minute};
+use crate::diagnostics::failures::{CommonError, ErrorState, Failures, MAX_SHOWN};
+use crate::diagnostics::finding::Level;
+use crate::text::phrases::count_are;
 use crate::web::dashboard::fields::{queue_link, task_link, tasks_link};
-use crate::web::dashboard::findings::origin;
 use crate::web::dashboard::forms::error_buttons;
 use crate::web::dashboard::layout::Page;
-use crate::web::dashboard::parts::{Severity, fact, or_notice, sentence};
+use crate::web::dashboard::parts::{fact, head, long_fact, message, or_notice};
 use crate::web::dashboard::visit::Visit;
 use crate::web::errors::HttpError;
 
@@ -17,7 +16,7 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
     let failures = &visit.snapshot.failures;
     let hidden = failures.errors.len().saturating_sub(MAX_SHOWN);
     let main = html! {
-        (summary(&failures.errors))
+        (summary(failures))
         @for (queue, error) in &failures.unreadable { (or_notice(queue.as_str(), Err(error.clone()))) }
         @for error in failures.errors.iter().take(MAX_SHOWN) { (section(&visit, error)) }
         @if hidden > 0 {
@@ -30,51 +29,36 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
     Ok(Page::new("Failures", "Failures", main))
 }
 
-fn summary(errors: &[CommonError]) -> Markup {
-    if errors.is_empty() {
-        return sentence(Severity::Plain, "No retries and no dead letters.", "", html! {});
-    }
-    let tasks = count(errors.iter().map(|error| error.count).sum(), "task");
-    let headline = format!("{}{tasks} failed.", at_least(errors.iter().any(|error| error.is_partial)));
-    let (severity, detail) = match errors.iter().filter(|error| error.state == ErrorState::Failing).count() {
-        0 => (Severity::Plain, String::new()),
-        1 => (Severity::Bad, "1 error needs attention.".to_owned()),
-        urgent => (Severity::Bad, format!("{urgent} errors need attention.")),
+fn summary(failures: &Failures) -> Markup {
+    let (level, headline) = match failures.problems() {
+        0 if failures.errors.is_empty() => (Level::Ok, "No retries and no dead letters.".to_owned()),
+        0 => (Level::Ok, "No error needs attention.".to_owned()),
+        1 => (Level::Problem, "1 error needs attention.".to_owned()),
+        errors => (Level::Problem, format!("{errors} errors need attention.")),
     };
-    sentence(severity, &headline, &detail, html! {})
+    head(level, &headline, html! {}, html! {})
 }
 
 fn section(visit: &Visit, error: &CommonError) -> Markup {
     let shape = match error.state {
-        ErrorState::Failing => "failing",
+        _ if error.is_problem() => "failing",
         ErrorState::Recovering => "retrying",
         ErrorState::Paused => "paused",
-        ErrorState::Minor | ErrorState::Old => "",
+        _ => "",
     };
-    let blocked = error.describe_blocked();
     html! {
-        section.ongoing {
-            dl {
-                dt { span.status.(shape) { (error.state.as_str()) } }
-                dd {
-                    a href=(task_link(&error.example)) title="Open the latest failure" {
-                        code { (error.describe_error()) }
-                    }
-                }
-                (fact("Tasks", html! {
-                    a href=(tasks_link(&error.filter().to_string())) { (error.describe_tasks()) }
-                    " in " a href=(queue_link(&error.queue)) { (error.queue) }
-                    @if let Some(at) = error.last_failure_at {
-                        " " span { "last failure " (ago(at, visit.now())) }
-                    }
-                    @if let Some(at) = error.last_due_at { " " span { "retries due by " (minute(at, visit.now())) } }
+        section.entry {
+            h2 {
+                span.status.(shape) { (error.state.as_str()) }
+                " in " a href=(queue_link(&error.queue)) { (error.queue) }
+            }
+            dl.facts {
+                (long_fact(if error.pattern.is_some() { "Error" } else { "Errors such as" }, message(&error.message)))
+                @for (label, value) in error.facts(visit.now()) { (fact(label, value)) }
+                (fact("Open", html! {
+                    a href=(task_link(&error.example)) { "the latest" } " or "
+                    a href=(tasks_link(&error.filter().to_string())) { "all" }
                 }))
-                // The pattern would cut off the cause, which comes last in such an error.
-                @if error.kind == ErrorKind::Cleanup { (fact("Latest error", html! { code { (error.message) } })) }
-                (fact("Status", error.describe_outcomes()))
-                @if let Some(reason) = &error.requeue_refusal { (fact("Cannot requeue", reason)) }
-                (origin(visit, error))
-                @if !blocked.is_empty() { (fact("Blocking", blocked)) }
             }
             div.actions { (error_buttons(visit, error)) }
         }

@@ -9,13 +9,13 @@ use maud::{Markup, html};
 
 use super::{activity, overview};
 use crate::common::overview::QueueState;
-use crate::diagnostics::failures::{ErrorState, PauseScope};
+use crate::diagnostics::finding::{Kind, Level};
 use crate::text::phrases::{count, declared_limits, duration, number, percent, time_of_day};
 use crate::web::dashboard::charts::{Bars, Row, Series};
 use crate::web::dashboard::fields::{task_link, tasks_link};
 use crate::web::dashboard::forms::{Form, pause_or_resume};
 use crate::web::dashboard::layout::Page;
-use crate::web::dashboard::parts::{Cell, Severity, heads, next, or_notice, sentence};
+use crate::web::dashboard::parts::{Cell, fact, head, heads, or_notice};
 use crate::web::dashboard::timeline::{Timeline, chosen_span, row};
 use crate::web::dashboard::visit::Visit;
 use crate::web::dashboard::{findings, groups};
@@ -29,61 +29,55 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
     let Some(queue) = visit.queue(&name) else {
         let unknown = || HttpError::not_found(format!("no task has ever been enqueued in queue {name}"));
         let unreadable = visit.findings_of(&name).next().ok_or_else(unknown)?;
-        return Ok(Page::new("Overview", name.as_str(), findings::headline(&visit, unreadable, html! {})));
+        return Ok(Page::new("Overview", name.as_str(), findings::lead(&visit, unreadable)));
     };
-    let span = chosen_span(&visit, visit.findings_of(&name).next())?;
+    let span = chosen_span(&visit, visit.trouble_of(&name))?;
     let points = overview::points(&visit, queue, span).await;
     let tasks = tasks(&visit, queue).await;
     let overrides = groups::overrides(&visit, queue).await;
     let actions = activity::actions(&visit, std::slice::from_ref(&name), 3).await;
     let main = html! {
-        (head(&visit, queue))
-        (or_notice("The charts", points.map(|points| charts(&visit, queue, span, &points))))
+        (summary(&visit, queue))
+        div.alarming[visit.has_failing_tasks(&name)] {
+            (or_notice("The charts", points.map(|points| charts(&visit, queue, span, &points))))
+        }
         div.two {
             div {
                 (or_notice("The tasks", tasks))
                 (or_notice("Manual actions", actions))
                 (or_notice("The overridden groups", overrides))
-                (groups::forms_for_any(&visit, &name))
             }
             div { (held_groups(&visit, queue)) (groups::busiest(&visit, queue)) }
+        }
+        div.actions.more {
+            @if visit.trouble_of(&name).is_some() { (pause_or_resume(&visit, queue)) }
+            (limits_form(&visit, queue)) (groups::forms_for_any(&visit, &name)) (purge_form(&visit, queue))
         }
     };
     Ok(Page::new("Overview", name.as_str(), main))
 }
 
-fn head(visit: &Visit, queue: &QueueState) -> Markup {
-    let mut problems = visit.findings_of(&queue.name);
-    let first = problems.next();
-    let error = first.and_then(|finding| finding.error.as_ref());
-    let offers_pause = error
-        .is_some_and(|error| error.state == ErrorState::Failing && matches!(error.pause_scope(), PauseScope::Queue));
-    let buttons = html! {
-        @if !offers_pause { (pause_or_resume(visit, queue)) }
-        (limits_form(visit, queue)) (purge_form(visit, queue))
-    };
-    let Some(first) = first else {
-        let (state, detail) = backlog(queue);
-        return sentence(Severity::Plain, &format!("{} {state}.", queue.name), &detail, next(buttons));
-    };
+fn summary(visit: &Visit, queue: &QueueState) -> Markup {
+    let first = visit.trouble_of(&queue.name);
     html! {
-        (findings::headline(visit, first, html! { (findings::buttons(visit, first)) (buttons) }))
-        @for finding in problems { (findings::line(visit, finding, findings::buttons(visit, finding))) }
+        @if let Some(first) = first { (findings::lead(visit, first)) } @else { (backlog(visit, queue)) }
+        @for finding in visit.findings_of(&queue.name).skip(first.is_some().into()) {
+            (findings::entry(visit, finding))
+        }
     }
 }
 
 /// Describes a queue without problems.
-fn backlog(queue: &QueueState) -> (&'static str, String) {
-    let oldest = queue.oldest.unwrap_or_default();
+fn backlog(visit: &Visit, queue: &QueueState) -> Markup {
     let growth = growth(queue);
-    if oldest <= MINUTE {
-        ("is keeping up", format!("{} in the last minute.", count(queue.last_minute().attempts(), "attempt")))
+    let (state, facts) = if queue.oldest.unwrap_or_default() <= MINUTE {
+        ("is keeping up", html! {})
     } else if growth < 0.0 {
-        let left = duration(MINUTE.mul_f64(queue.stats.queued as f64 / -growth));
-        ("is catching up", format!("The backlog will clear in about {left}."))
+        ("is catching up", fact("Time left", duration(MINUTE.mul_f64(queue.stats.queued as f64 / -growth))))
     } else {
-        ("has a backlog", format!("The oldest task has waited {}.", duration(oldest)))
-    }
+        ("has a backlog", html! {})
+    };
+    head(Level::Ok, &format!("{} {state}.", queue.name), facts, pause_or_resume(visit, queue))
 }
 
 /// Returns the change of the number of ready tasks per minute, over up to five minutes.
@@ -168,7 +162,6 @@ fn charts(visit: &Visit, queue: &QueueState, span: SeriesSpan, points: &[SeriesP
         let up = Series::counts(unit, timeline.values(points, |point| point.sample.map_or(0, value)));
         Bars { up, ..Bars::default() }
     };
-    let failed_attempts = points.iter().map(|point| point.counts.failures()).sum();
     let attempts = Chart {
         unit: &per_interval,
         now: html! {
@@ -176,7 +169,6 @@ fn charts(visit: &Visit, queue: &QueueState, span: SeriesSpan, points: &[SeriesP
         },
         highest: number(points.iter().map(|point| point.counts.attempts()).max().unwrap_or(0)),
         limit: limits.rate.map(|rate| rate.to_string()),
-        note: format!("{} in this chart", count(failed_attempts, "failed attempt")),
         ..Chart::new(Row::BOTH, "Attempts", overview::attempts(&timeline, points), 0)
     };
     let ready = Chart {
@@ -200,7 +192,7 @@ fn charts(visit: &Visit, queue: &QueueState, span: SeriesSpan, points: &[SeriesP
     let dead_letters = Chart {
         unit: &per_interval,
         status: Some("dead_lettered"),
-        note: format!("{} in total", count(stats.dead_letters, "dead letter")),
+        note: if stats.dead_letters > 0 { count(stats.dead_letters, "dead letter") } else { String::new() },
         ..Chart::new(Row::DEEP, "Failed permanently", Bars { down, ..Bars::default() }, last.failed)
     };
     let all = [attempts, time_in_queue(&timeline, queue, points, &last), ready, running, dead_letters];
@@ -235,6 +227,8 @@ async fn tasks(visit: &Visit, queue: &QueueState) -> Result<Markup, StoreError> 
     let busy = |counts: &AttemptCounts| counts.durations.sum.as_millis() as u64;
     let all_busy = tasks.iter().map(|(_, counts)| busy(counts)).sum();
     let limit = |name: &str| queue.limits.tasks.iter().find(|limit| limit.task == name)?.concurrency().bound();
+    let errors = || visit.findings_of(&queue.name).filter(|it| it.kind <= Kind::FailingTask).flat_map(|it| &it.error);
+    let is_failing = |name| errors().any(|error| error.names.contains(name));
     Ok(html! {
         @if !tasks.is_empty() {
             table.by-name {
@@ -245,7 +239,7 @@ async fn tasks(visit: &Visit, queue: &QueueState) -> Result<Markup, StoreError> 
                 tbody { @for (name, counts) in &tasks { tr {
                     th { a href=(tasks_link(&format!("queue:{} task:{name}", queue.name))) { (name) } }
                     (Cell::number((counts.attempts() * 60).div_ceil(time.as_secs().max(60))))
-                    (failed_share(counts))
+                    (failed_share(counts).coloured(is_failing(name).then_some(Level::Problem)))
                     (Cell::optional(counts.durations.mean().map(duration)))
                     (Cell::optional(counts.durations.quantile(0.95).map(|time| format!("≈ {}", duration(time)))))
                     (Cell::text(format!("{}%", percent(busy(counts), all_busy))))
@@ -264,7 +258,7 @@ fn failed_share(counts: &AttemptCounts) -> Cell {
     } else if share == 0 {
         Cell::text("< 1%")
     } else {
-        Cell::text(format!("{share}%")).red_if(share >= 20)
+        Cell::text(format!("{share}%"))
     }
 }
 

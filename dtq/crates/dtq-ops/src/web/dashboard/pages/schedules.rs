@@ -11,14 +11,14 @@ use maud::{Markup, html};
 
 use crate::common::overview::read_each;
 use crate::common::queues::schedule_page;
-use crate::diagnostics::finding::Kind;
+use crate::diagnostics::finding::{Kind, Level};
 use crate::text::phrases::{count, count_are, duration, minute, number};
 use crate::web::dashboard::charts::Row;
 use crate::web::dashboard::fields::{queue_link, schedule_link, task_link};
 use crate::web::dashboard::findings;
 use crate::web::dashboard::forms::Form;
 use crate::web::dashboard::layout::Page;
-use crate::web::dashboard::parts::{Cell, NONE, Severity, fact, heads, next, sentence, status};
+use crate::web::dashboard::parts::{Cell, NONE, fact, head, heads, status};
 use crate::web::dashboard::timeline::{Timeline, row};
 use crate::web::dashboard::visit::Visit;
 use crate::web::errors::HttpError;
@@ -35,7 +35,7 @@ pub(in crate::web::dashboard) async fn show_all(visit: Visit) -> Result<Page, Ht
     let (schedules, next) = schedule_page(&visit.client(), &[], after.as_ref(), &mut Unavailable::default()).await?;
     let table = table(&visit, &Vec::from_iter(&schedules)).await;
     let main = html! {
-        (head(&visit))
+        (summary(&visit))
         @if !schedules.is_empty() { (table) }
         @if let Some(next) = next {
             p.more { a href=(visit.link_with(&[("after", &next.to_string())])) { "Next page" } }
@@ -44,21 +44,21 @@ pub(in crate::web::dashboard) async fn show_all(visit: Visit) -> Result<Page, Ht
     Ok(Page::new("Schedules", "Schedules", main))
 }
 
-fn head(visit: &Visit) -> Markup {
+fn summary(visit: &Visit) -> Markup {
     if let Some(late) = visit.snapshot.findings.iter().find(|finding| finding.kind == Kind::LateSchedule) {
-        return findings::headline(visit, late, html! {});
+        return findings::lead(visit, late);
     }
     let soonest = visit.overview().queues.iter().flat_map(|queue| &queue.schedules);
     let running = soonest.filter(|info| pause(visit, &info.schedule).is_none());
     let runs: Vec<_> = running.filter_map(|info| Some((info.next?, info.schedule.spec.id.name()))).collect();
     let Some((at, name)) = runs.iter().min() else {
         let example = fact("In Rust", html! { code { r#"#[dtq::task(cron = "30 2 * * *")]"# } });
-        return sentence(Severity::Plain, "No upcoming runs.", "", example);
+        return head(Level::Ok, "No upcoming runs.", example, html! {});
     };
     let is_counted = visit.overview().queues.iter().all(|queue| queue.schedules.len() < SCHEDULES_PER_PAGE);
     let subject = if is_counted { count_are(runs.len() as u64, "schedule") } else { "All schedules are".to_owned() };
     let headline = format!("{subject} on time.");
-    sentence(Severity::Plain, &headline, &format!("The next run is {name} at {}.", minute(*at, visit.now())), html! {})
+    head(Level::Ok, &headline, fact("Next run", format!("{name} at {}", minute(*at, visit.now()))), html! {})
 }
 
 /// Returns why a schedule does not run.
@@ -81,21 +81,21 @@ pub(in crate::web::dashboard) async fn show_one(visit: Visit) -> Result<Page, Ht
     let info = info.ok_or_else(|| HttpError::not_found(format!("there is no schedule {id}")))?;
     let schedule = &info.schedule;
     let name = id.name();
-    let (severity, headline, next_run) = match pause(&visit, schedule) {
-        Some(reason) => (Severity::Warning, format!("{name} is {reason}."), None),
-        None => (Severity::Plain, format!("{name} is active: {}.", info.description), info.next),
+    let (level, headline, next_run) = match pause(&visit, schedule) {
+        Some(reason) => (Level::Warning, format!("{name} is {reason}."), None),
+        None => (Level::Ok, format!("{name} is active."), info.next),
     };
-    let detail = next_run.map(|at| format!("The next run is at {} UTC.", minute(at, visit.now()))).unwrap_or_default();
     let table = table(&visit, &[&info]).await;
     let facts = html! {
+        (fact("Runs", &info.description))
+        @if let Some(at) = next_run { (fact("Next run", minute(at, visit.now()) + " UTC")) }
         (fact("Task", html! { (schedule.spec.task) " in " a href=(queue_link(id.queue())) { (id.queue()) } }))
         (fact("So far", format!("{}, {} skipped", count(schedule.enqueued, "run"), number(schedule.skipped))))
         @if schedule.origin == ScheduleOrigin::Code {
             (fact("Declared", "in the task's code; change the timing there"))
         }
-        (next(buttons(&visit, schedule)))
     };
-    Ok(Page::new("Schedules", name, html! { (sentence(severity, &headline, &detail, facts)) (table) }))
+    Ok(Page::new("Schedules", name, html! { (head(level, &headline, facts, buttons(&visit, schedule))) (table) }))
 }
 
 #[deny(clippy::wildcard_enum_match_arm)]
@@ -158,6 +158,7 @@ fn schedule_row(visit: &Visit, timeline: &Timeline, info: &ScheduleInfo, result:
         @if let Some(reason) = pause { small { span.status.paused { (reason) } } }
     };
     let late = info.next.map(|next| now.since(next)).filter(|late| late.as_secs() > 0);
+    let level = (late > Some(MissedRunPolicy::GRACE_PERIOD)).then_some(Level::Problem);
     let cells = html! {
         td.note colspan="2" title=(info.description) { (info.description) }
         (Cell::time(info.next, now).on_phones("next")) (Cell::time(schedule.last_run_at, now))
@@ -168,7 +169,7 @@ fn schedule_row(visit: &Visit, timeline: &Timeline, info: &ScheduleInfo, result:
                 span.zero { (NONE) }
             }
         }
-        (Cell::text(late.map_or("0".into(), duration)).amber_if(late > Some(MissedRunPolicy::GRACE_PERIOD)))
+        (Cell::text(late.map_or("0".into(), duration)).coloured(level))
     };
     let kind = if pause.is_some() { Row::DEEP } else { Row::PLAIN };
     row(kind, name, timeline.lines(kind, lines), cells)

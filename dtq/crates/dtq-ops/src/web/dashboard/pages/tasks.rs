@@ -15,7 +15,7 @@ use crate::text::phrases::{count, group_name, minute, number, time_of_day};
 use crate::web::dashboard::fields::{parse_filter, queue_link, task_link, tasks_link};
 use crate::web::dashboard::forms::{Form, change, requeue_or_discard};
 use crate::web::dashboard::layout::Page;
-use crate::web::dashboard::parts::{Cell, excerpt, heads, status};
+use crate::web::dashboard::parts::{Cell, excerpt, heads, prose, status};
 use crate::web::dashboard::visit::Visit;
 use crate::web::errors::HttpError;
 use crate::web::visibility::values;
@@ -231,7 +231,7 @@ fn task_row(visit: &Visit, task: &TaskSummary, has_groups: bool) -> Markup {
                     "waiting for " (excerpt(waits))
                 } @else if let Some(failure) = current_failure {
                     @if let Some(due) = task.due_at { "due at " (minute(due, visit.now())) " " }
-                    code { (excerpt(&failure.message)) }
+                    (prose(&excerpt(&failure.message)))
                 } @else {
                     @if let Some(due) = task.due_at { "starts at " (minute(due, visit.now())) " " }
                     @if !task.payload_preview.is_empty() { code.payload { (task.payload_preview) } }

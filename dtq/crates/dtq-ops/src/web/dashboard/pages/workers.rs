@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use dtq_core::types::{QueueName, WorkerInfo};
 use maud::{Markup, html};
 
-use crate::diagnostics::finding::Kind;
-use crate::text::phrases::{count, count_are, duration};
+use crate::diagnostics::finding::{Kind, Level};
+use crate::text::phrases::{count, count_are, duration, number};
 use crate::web::dashboard::charts::Row;
 use crate::web::dashboard::fields::task_link;
 use crate::web::dashboard::findings;
 use crate::web::dashboard::layout::Page;
-use crate::web::dashboard::parts::{Cell, NONE, Severity, excerpt, heads, sentence};
+use crate::web::dashboard::parts::{Cell, NONE, excerpt, fact, head, heads};
 use crate::web::dashboard::timeline::{Timeline, chosen_span, row};
 use crate::web::dashboard::visit::Visit;
 use crate::web::errors::HttpError;
@@ -39,23 +39,23 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
     };
     let kinds = [Kind::NoWorker, Kind::BlockedWorker, Kind::StalledWorker, Kind::LongRunning, Kind::MixedVersions];
     let main = html! {
-        (head(workers))
+        (summary(workers))
         @for finding in visit.snapshot.findings.iter().filter(|finding| kinds.contains(&finding.kind)).take(5) {
-            (findings::line(&visit, finding, html! {}))
+            (findings::entry(&visit, finding))
         }
         @if !workers.is_empty() { (timeline.table("Worker", columns, rows)) }
     };
     Ok(Page::new("Workers", "Workers", main))
 }
 
-fn head(workers: &[WorkerInfo]) -> Markup {
+fn summary(workers: &[WorkerInfo]) -> Markup {
     if workers.is_empty() {
-        return sentence(Severity::Warning, "No live workers.", "Tasks wait until one starts.", html! {});
+        return head(Level::Warning, "No live workers.", html! {}, html! {});
     }
     let busy = workers.iter().map(|worker| u64::from(worker.running)).sum();
     let free = workers.iter().map(|worker| u64::from(worker.concurrency.saturating_sub(worker.running))).sum();
-    let headline = format!("{} running {}.", count_are(workers.len() as u64, "worker"), count(busy, "task"));
-    sentence(Severity::Plain, &headline, &format!("{} free.", count_are(free, "slot")), html! {})
+    let facts = html! { (fact("Busy slots", number(busy))) (fact("Free slots", number(free))) };
+    head(Level::Ok, &format!("{} live.", count_are(workers.len() as u64, "worker")), facts, html! {})
 }
 
 fn worker_row(visit: &Visit, timeline: &Timeline, worker: &WorkerInfo) -> Markup {

@@ -8,7 +8,7 @@ use maud::{Markup, html};
 use crate::common::attempts::has_started;
 use crate::text::phrases::{duration, time_of_day};
 use crate::web::dashboard::charts::Row;
-use crate::web::dashboard::parts::{Cell, NONE, excerpt, heads, status};
+use crate::web::dashboard::parts::{Cell, NONE, heads, message, status};
 use crate::web::dashboard::timeline::{Timeline, row};
 use crate::web::dashboard::visit::Visit;
 
@@ -69,8 +69,8 @@ fn failed(timeline: &Timeline, attempts: &[(Timestamp, &Attempt)]) -> Markup {
     };
     let cells = html! {
         (times(waits_from, has_started(attempt).then_some(*started_at), *ended_at))
-        td.note.attempt colspan="3" title=(failure.message) {
-            code { (excerpt(&failure.message)) }
+        td.note.attempt colspan="3" {
+            (message(&failure.message))
             @if let Some(worker) = worker {
                 small title=(worker) { @if attempts.len() > 1 { "the last on " } (worker.short()) }
             }

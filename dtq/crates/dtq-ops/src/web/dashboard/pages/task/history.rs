@@ -18,7 +18,7 @@ use crate::text::phrases::{count, date, duration, is_near, minute, number, time_
 use crate::text::times::absolute;
 use crate::web::dashboard::charts::{Path, Row};
 use crate::web::dashboard::fields::task_link;
-use crate::web::dashboard::parts::{Cell, NONE, excerpt, heads};
+use crate::web::dashboard::parts::{Cell, NONE, excerpt, heads, message};
 use crate::web::dashboard::timeline::{Timeline, row};
 use crate::web::dashboard::visit::Visit;
 use crate::web::errors::HttpError;
@@ -298,9 +298,7 @@ impl Waterfall<'_> {
                 " "
             }
             @if let Some(error) = error {
-                code.bad[event.state != HistoryEventState::Cancelled] title=(excerpt(&error.message)) {
-                    (excerpt(&error.message))
-                }
+                (message(&error.message))
             } @else if let Some(value) = value {
                 code title=(excerpt(value)) { (excerpt(value)) }
             } @else if event.kind == HistoryEventKind::Cancellation {
@@ -322,7 +320,7 @@ impl Waterfall<'_> {
             (self.started(start))
             (Cell::text(duration(end.since(start))).on_phones(""))
             td.note.outcome colspan="4" {
-                @if failed > 0 { b.bad { (number(failed)) " failed" } " of " }
+                @if failed > 0 { b { (number(failed)) " failed" } " of " }
                 @else if open > 0 { (number(open)) " unfinished of " }
                 span { (names(events)) }
             }

@@ -11,7 +11,7 @@ use axum::http::HeaderMap;
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
 use dtq_core::build;
-use dtq_core::store::StoreError;
+use dtq_core::store::{ActionOutcome, StoreError};
 use dtq_core::types::stored_secrets::redact;
 use dtq_core::types::{ErrorKind, Metadata, Record, Status, Timestamp};
 use dtq_runtime::admin::TaskFilter;
@@ -22,13 +22,14 @@ use maud::{Markup, html};
 use super::activity::describe;
 use crate::common::groups::describe_wait;
 use crate::common::workflows::{RelatedTasks, describe_attempts, line_text, read_related};
+use crate::diagnostics::finding::{Fact, Level};
 use crate::text::phrases::{count, duration, minute, number, time_of_day};
 use crate::text::times::absolute;
 use crate::web::dashboard::fields::{link, queue_link, task_link, tasks_link};
 use crate::web::dashboard::findings;
 use crate::web::dashboard::forms::{Form, change};
 use crate::web::dashboard::layout::Page;
-use crate::web::dashboard::parts::{Severity, fact, next, or_notice, sentence, status};
+use crate::web::dashboard::parts::{fact, head, long_fact, message, or_notice, prose, status};
 use crate::web::dashboard::visit::Visit;
 use crate::web::errors::HttpError;
 use crate::web::visibility::values;
@@ -62,8 +63,13 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
         Some(queue) => describe_wait(&visit.client(), &task, &queue.limits, visit.now()).await?,
         None => None,
     };
+    let is_failed_workflow =
+        !history.events.is_empty() && task.status.is_terminal() && task.status != Status::Succeeded;
+    let refusal = if is_failed_workflow { visit.client().requeue_refusal(&task.id).await? } else { None };
+    // Pressing the button leads to the risks, and offers force.
+    let can_requeue = matches!(refusal, None | Some(ActionOutcome::NeedsForce(_)));
     let main = html! {
-        (head(&visit, &task, &related, &history, wait))
+        (summary(&visit, &task, &related, &history, wait, buttons(&visit, &task, &history, can_requeue)))
         (unreadable)
         @if !task.status.is_terminal() { template data-unfinished {} }
         (history::waterfall(&visit, &task, &related, &history, events))
@@ -99,24 +105,23 @@ fn stored_json(task: &Record) -> impl Iterator<Item = (&'static str, Cow<'_, [u8
     parts.into_iter().filter_map(|(name, json)| Some((name, redact(json?))))
 }
 
-fn head(
+fn summary(
     visit: &Visit,
     task: &Record,
     related: &RelatedTasks,
     history: &WorkflowHistory,
     wait: Option<String>,
+    buttons: Markup,
 ) -> Markup {
-    let Description { severity, state, detail } = describe_status(task, wait, visit.now());
     let queue = task.id.queue();
-    let mut problems = Vec::from_iter(visit.findings_of(queue));
-    problems.dedup_by_key(|finding| finding.kind);
     let current_failure =
         if matches!(task.status, Status::Succeeded | Status::Waiting) { None } else { task.last_failure() };
     let facts = html! {
         @if let Some(failure) = current_failure {
             @let label = if task.status == Status::Cancelled { "Reason" } else { "Error" };
-            (fact(label, html! { code { (failure.message) } }))
+            (long_fact(label, message(&failure.message)))
         }
+        @for (label, value) in status_facts(task, wait, visit.now()) { (fact(label, value)) }
         @if !task.status.is_terminal() { (undoing(history)) }
         @if let Some(crashes) = describe_crashes(task) { (fact("Crashes", crashes)) }
         @if let Some(progress) = &task.progress {
@@ -132,22 +137,14 @@ fn head(
                 @if let Some(parent) = parent { " " (status(parent.status)) }
             }))
         }
-        @if history.round > 0 {
-            (fact(
-                "History",
-                format!(
-                    "It has continued as new {}. Only the current round is kept.",
-                    count(history.round.into(), "time"),
-                ),
-            ))
-        }
+        @if history.round > 0 { (fact("Continued as new", count(history.round.into(), "time"))) }
         (fact("Queue", html! {
             a href=(queue_link(queue)) { (queue) }
-            @for finding in problems.iter().take(2) { " " (findings::hint(visit, finding)) }
+            @if let Some(finding) = visit.trouble_of(queue) { " " (findings::hint(finding)) }
         }))
-        (next(buttons(visit, task, history)))
     };
-    sentence(severity, &format!("{} {state}.", task.task), &detail, facts)
+    let (level, state) = describe_status(task);
+    head(level, &format!("{} {state}.", task.task), facts, buttons)
 }
 
 /// Says why an unfinished workflow is being undone, and which of its cleanups has failed.
@@ -159,8 +156,8 @@ fn undoing(history: &WorkflowHistory) -> Markup {
     html! {
         @if let Some(reason) = reason { (fact("Reason", reason)) }
         @if let Some(HistoryEvent { name, error: Some(error), .. }) = failed {
-            (fact("Failed", html! {
-                (name) ": " code { (error.message) } " You can repeat it once the other steps have ended."
+            (long_fact("Failed", html! {
+                (name) ": " (prose(&error.message)) ". You can repeat it once the other steps have ended."
             }))
         }
     }
@@ -178,72 +175,55 @@ fn describe_crashes(task: &Record) -> Option<String> {
     Some(text)
 }
 
-/// The status of a task in words.
-struct Description {
-    severity: Severity,
-    /// The words after the task's name, such as `is queued`.
-    state: String,
-    /// A second sentence, which may be empty.
-    detail: String,
+/// Returns the words after the task's name, such as `is queued`. A failure is red only if it is sure to need a person.
+fn describe_status(task: &Record) -> (Level, &'static str) {
+    match (task.status, task.last_failure().map(|failure| failure.kind)) {
+        (Status::Retrying, Some(ErrorKind::Blocked)) => (Level::Problem, "is blocked"),
+        (Status::DeadLettered, Some(ErrorKind::Cleanup)) => (Level::Problem, "could not clean up"),
+        (Status::Failed | Status::DeadLettered, Some(ErrorKind::Undone)) => (Level::Ok, "was undone"),
+        (Status::Failed | Status::DeadLettered, _) => (Level::Warning, "failed permanently"),
+        _ if task.cancel_requested => (Level::Ok, "is being cancelled"),
+        (Status::Retrying, _) => (Level::Warning, "is retrying"),
+        (Status::Delayed, _) => (Level::Ok, "is delayed"),
+        (Status::Waiting, _) => (Level::Ok, "is waiting"),
+        (Status::Queued, _) => (Level::Ok, "is queued"),
+        (Status::Running, _) => (Level::Ok, "is running"),
+        (Status::Succeeded, _) => (Level::Ok, "succeeded"),
+        (Status::Cancelled, _) => (Level::Ok, "was cancelled"),
+        (Status::Expired, _) => (Level::Ok, "expired before it could start"),
+    }
 }
 
-fn describe_status(task: &Record, wait: Option<String>, now: Timestamp) -> Description {
+/// `wait` says what keeps a queued task from starting.
+fn status_facts(task: &Record, wait: Option<String>, now: Timestamp) -> impl Iterator<Item = Fact> {
     // Appends the seconds: `02:41:07`, or `14 Dec 02:41:07`.
-    let time = |at: Option<Timestamp>| at.map(|at| minute(at, now) + &time_of_day(at)[5..]).unwrap_or_default();
-    let due = time(task.due_at);
-    let finished = time(task.finished_at);
+    let time = |at: Timestamp| minute(at, now) + &time_of_day(at)[5..];
     let limit = task.policy.max_attempts.map(|limit| format!(" of {limit}")).unwrap_or_default();
-    let attempts = count(task.total_attempts(), "attempt");
-    let plain = |state: &str, detail: &str| Description {
-        severity: Severity::Plain,
-        state: state.to_owned(),
-        detail: detail.to_owned(),
+    let attempt = match task.status {
+        Status::Running => Some(task.attempt),
+        Status::Retrying => Some(task.attempt.saturating_add(1)),
+        _ => None,
     };
-    let is_blocked = task.last_failure().is_some_and(|failure| failure.kind == ErrorKind::Blocked);
-    if task.status == Status::Retrying && is_blocked {
-        let cancellation = if task.cancel_requested { " Its cancellation was requested." } else { "" };
-        let detail = format!("A worker will retry it at {due}.{cancellation}");
-        return Description { severity: Severity::Bad, state: "is blocked".into(), detail };
-    }
-    if task.cancel_requested && task.policy.workflow {
-        let awaited = task.waits_for.as_deref().filter(|awaited| !awaited.is_empty());
-        return plain(
-            "is being cancelled",
-            &awaited.map(|awaited| format!("It is waiting for {awaited}.")).unwrap_or_default(),
-        );
-    }
-    match (task.status, task.waits_for.as_deref()) {
-        (Status::Delayed, _) => plain("is delayed", &format!("It starts at {due}.")),
-        (Status::Waiting, None | Some("")) => plain("is waiting", &format!("It continues at {due}.")),
-        (Status::Waiting, Some(waits)) => plain(&format!("is waiting for {waits}"), ""),
-        (Status::Queued, _) => match wait {
-            Some(wait) => plain("is queued", &format!("It is ready, but {wait}.")),
-            None => plain("is queued", "It is ready for a worker."),
-        },
-        (Status::Running, _) if task.cancel_requested => plain("is running", "Its cancellation was requested."),
-        (Status::Running, _) => plain("is running", &format!("This is attempt {}{limit}.", task.attempt)),
-        (Status::Retrying, _) => {
-            let detail = format!("Attempt {}{limit} starts at {due}.", task.attempt.saturating_add(1));
-            Description { severity: Severity::Warning, state: "is retrying".into(), detail }
-        }
-        (Status::Succeeded, _) => plain(&format!("succeeded at {finished}"), &format!("It took {attempts}.")),
-        (Status::Failed | Status::DeadLettered, _) => {
-            let discarded = if task.discarded_at.is_some() { " Its dead letter was discarded." } else { "" };
-            let detail = format!("It made {attempts}.{discarded}");
-            Description { severity: Severity::Bad, state: format!("failed permanently at {finished}"), detail }
-        }
-        (Status::Cancelled, _) => plain(&format!("was cancelled at {finished}"), ""),
-        (Status::Expired, _) => plain(&format!("expired at {finished}"), "It did not start within its time to live."),
-    }
+    let is_blocked = task.cancel_requested && task.status == Status::Retrying;
+    let facts = [
+        ("Waits for", task.waits_for.clone().filter(|awaited| !awaited.is_empty())),
+        ("Waits because", wait),
+        ("Attempt", attempt.map(|number| format!("{number}{limit}"))),
+        ("Due", task.due_at.map(time)),
+        ("Cancellation", is_blocked.then(|| "requested".to_owned())),
+        ("Finished", task.finished_at.map(time)),
+        ("Discarded", task.discarded_at.map(time)),
+    ];
+    facts.into_iter().filter_map(|(label, value)| Some((label, value?)))
 }
 
-fn buttons(visit: &Visit, task: &Record, history: &WorkflowHistory) -> Markup {
+fn buttons(visit: &Visit, task: &Record, history: &WorkflowHistory, can_requeue: bool) -> Markup {
     if !task.status.is_terminal() {
         buttons_for_unfinished(visit, task, history)
     } else if task.status == Status::Succeeded {
         html! {}
     } else {
-        buttons_for_unsuccessful(visit, task, history)
+        buttons_for_unsuccessful(visit, task, history, can_requeue)
     }
 }
 
@@ -284,7 +264,7 @@ fn buttons_for_unfinished(visit: &Visit, task: &Record, history: &WorkflowHistor
     }
 }
 
-fn buttons_for_unsuccessful(visit: &Visit, task: &Record, history: &WorkflowHistory) -> Markup {
+fn buttons_for_unsuccessful(visit: &Visit, task: &Record, history: &WorkflowHistory, can_requeue: bool) -> Markup {
     let form = || Form::new(visit).hidden("id", &task.id);
     let is_workflow = task.policy.workflow || !history.events.is_empty();
     let is_dead_letter = task.status == Status::DeadLettered && task.discarded_at.is_none();
@@ -296,12 +276,11 @@ fn buttons_for_unsuccessful(visit: &Visit, task: &Record, history: &WorkflowHist
         // A requeue of the workflow repeats the step. A step that runs by itself returns its result to nobody.
         return html! { a.button.primary href=(task_link(parent)) { "Open workflow" } };
     }
-    let has_work_to_resume = !history.has_compensated || history.events.iter().any(is_unfinished_cleanup);
     // The operator must first resolve such a step.
     let is_stopped_by_step_in_doubt =
         has_cleanup_error && history.steps().any(|step| step.state == HistoryEventState::InDoubt);
     html! {
-        @if has_work_to_resume { (form().button("requeue", if has_cleanup_error { "Continue" } else { "Requeue" })) }
+        @if can_requeue || has_cleanup_error { (form().button("requeue", if has_cleanup_error { "Continue" } else { "Requeue" })) }
         @if has_cleanup_error {
             @let effect = "Do this only if its failed compensations and final steps are no longer needed, and its \
                            steps in doubt have left no effect. The remaining compensations then run.";

@@ -1,0 +1,208 @@
+//! Red means that a person must act: failures that a healthy service always has are named, but are no problem.
+
+use dtq::store::sampling::sample_queues;
+use dtq::types::{ErrorKind, Failure, OnDeadLetter, Status};
+use dtq_tests::{ProgramFixture, due_run, every, info, on_all_stores, task};
+
+use super::problems::{findings, next_minute, problems};
+use super::*;
+
+const HOSTS: usize = 40;
+
+/// Sends an event to each host, and runs all ready tasks. Those of the first `dead` hosts fail, with the name of the
+/// host in the error. Then lets `pause` pass.
+async fn deliver(w: &World, like: fn(&str) -> TaskBuilder, dead: usize, pause: Duration) {
+    let host =
+        |number| format!("host-{}{}", char::from(b'g' + number as u8 / 10), char::from(b'g' + number as u8 % 10));
+    let hosts = Vec::from_iter((0..HOSTS).map(host));
+    w.enqueue_new(hosts.iter().map(|host| like(host).payload(format!("{host:?}").into_bytes()).build()).collect())
+        .await;
+    let running = w.drain(claim_request(128)).await;
+    let settlements = Vec::from_iter(running.into_iter().map(|delivery| {
+        let host: String = serde_json::from_slice(&delivery.payload).unwrap();
+        let transition = if hosts[..dead].contains(&host) {
+            Transition::Retry { delay: MINUTE / 2, failure: failure(&format!("cannot connect to {host}")) }
+        } else {
+            Transition::Succeeded { result: None }
+        };
+        Settlement { delivery, transition }
+    }));
+    let failed = settlements.iter().filter(|settlement| settlement.transition.failure().is_some()).count() as u64;
+    count_attempts(w, "default", settlements.len() as u64 - failed, failed).await;
+    w.store().settle(settlements).await.unwrap();
+    w.advance(pause);
+}
+
+fn grouped(host: &str) -> TaskBuilder {
+    task("charge").group(host)
+}
+
+fn ordered(host: &str) -> TaskBuilder {
+    task("charge").ordered(host, OnDeadLetter::Release)
+}
+
+async fn assert_calm(w: &World) {
+    assert_eq!(problems(w).await, [""; 0]);
+    for path in ["/", "/failures", "/queue?name=default", "/tasks", "/workers", "/activity"] {
+        assert!(!open(w, path).await.is_red(), "{path}");
+    }
+}
+
+async fn dead_hosts_are_a_problem_only_if_they_are_many(w: &World, like: fn(&str) -> TaskBuilder) {
+    w.heartbeat(info("w1"), ALIVE).await;
+    for pause in [MINUTE, MINUTE, MINUTE, HOUR, 9 * HOUR, Duration::ZERO] {
+        deliver(w, like, 6, pause).await;
+    }
+    assert_calm(w).await;
+    assert_eq!(findings(w).await, [("note", "6 groups are failing in default.".to_owned())]);
+    open(w, "/").await.has("Groups", "host-gg, host-gh, host-gi, host-gj, host-gk, host-gl");
+    ProgramFixture::new(w).stdout(&["doctor"]);
+
+    w.advance(Duration::from_secs(1));
+    deliver(w, like, HOSTS, Duration::ZERO).await;
+    assert_eq!(problems(w).await, ["charge is failing in default."]);
+    assert!(open(w, "/failures").await.is_red());
+
+    w.advance(MINUTE);
+    deliver(w, like, 6, Duration::ZERO).await;
+    assert_calm(w).await;
+
+    for _ in 0..8 {
+        w.advance(MINUTE);
+        deliver(w, like, HOSTS / 2, Duration::ZERO).await;
+    }
+    assert_eq!(problems(w).await, ["charge is failing in default."]);
+}
+
+async fn a_few_failing_groups_are_named_and_many_are_a_problem(w: &World) {
+    dead_hosts_are_a_problem_only_if_they_are_many(w, grouped).await;
+}
+
+async fn a_few_failing_ordered_groups_are_named_and_many_are_a_problem(w: &World) {
+    dead_hosts_are_a_problem_only_if_they_are_many(w, ordered).await;
+}
+
+async fn the_remedy_pauses_only_the_failing_groups(w: &World) {
+    w.heartbeat(info("w1"), ALIVE).await;
+    for pause in [MINUTE, Duration::ZERO] {
+        deliver(w, grouped, 6, pause).await;
+    }
+    let paused = async || w.client().queue("default").limits().await.unwrap().paused_group_count;
+    let doctor = open(w, "/api/v1/doctor").await.html;
+    let groups = doctor.split('`').find_map(|part| part.strip_prefix("dtq queue pause ")).expect(&doctor);
+    let run =
+        |action| ProgramFixture::new(w).stdout(&Vec::from_iter(["queue", action].into_iter().chain(groups.split(' '))));
+    run("pause");
+    assert_eq!(paused().await, 6);
+    run("resume");
+    assert_eq!(paused().await, 0);
+
+    open(w, "/").await.press("Pause these groups", &[]).await;
+    assert_eq!(paused().await, 6);
+    w.advance(HOUR);
+    deliver(w, grouped, 6, Duration::ZERO).await;
+    assert_calm(w).await;
+}
+
+async fn the_backlog_of_a_failing_group_is_no_problem(w: &World) {
+    w.heartbeat(with!(info("w1"), running = 1), ALIVE).await;
+    w.retry(&w.running(grouped("acme")).await, HOUR).await;
+    w.succeed(&w.running(grouped("globex")).await).await;
+    for (group, expected) in [("acme", &[][..]), ("globex", &["default is falling behind."])] {
+        for _ in 0..7 {
+            next_minute(w);
+            w.enqueue_many(10, || grouped(group)).await;
+            sample_queues(&*w.store()).await.unwrap();
+        }
+        assert_eq!(problems(w).await, expected);
+    }
+}
+
+async fn end_sagas(w: &World, count: usize, kind: ErrorKind, message: &str) {
+    w.enqueue_many(count, || task("charge").workflow()).await;
+    let failed =
+        |delivery| Settlement { delivery, transition: Transition::Failed { failure: Failure::new(kind, message) } };
+    let running = w.drain(claim_request(128)).await;
+    w.store().settle(running.into_iter().map(failed).collect()).await.unwrap();
+    count_attempts(w, "default", 0, count as u64).await;
+}
+
+async fn undone_sagas_are_no_problem_and_hide_none_that_owes_a_refund(w: &World) {
+    w.heartbeat(info("w1"), ALIVE).await;
+    end_sagas(w, 105, ErrorKind::Undone, "sold out").await;
+    assert_calm(w).await;
+    assert_eq!(findings(w).await, [("note", "105 sagas in default ended with everything undone.".to_owned())]);
+
+    end_sagas(w, 2, ErrorKind::Cleanup, "the refund was refused").await;
+    w.advance(9 * HOUR);
+    end_sagas(w, 1000, ErrorKind::Undone, "sold out").await;
+    assert_eq!(problems(w).await, ["2 sagas in default could not clean up."]);
+    let page = open(w, "/failures").await;
+    assert_eq!(page.headline(), "1 error needs attention.");
+    assert!(page.html.contains("Failures <b>1</b>"));
+
+    let sagas = w.client().queue("default").tasks().status(Status::DeadLettered).error_kind(ErrorKind::Cleanup);
+    assert_eq!(sagas.discard("refunded by hand").await.unwrap().done, 2);
+    assert_calm(w).await;
+}
+
+async fn a_few_failures_in_a_quiet_time_are_no_outage(w: &World) {
+    w.heartbeat(info("w1"), ALIVE).await;
+    fail_many(w, 6, || task("charge"), "declined").await;
+    count_attempts(w, "default", 20, 6).await;
+    assert_calm(w).await;
+}
+
+async fn an_outage_ends_although_its_error_stays_occasional(w: &World) {
+    w.heartbeat(info("w1"), ALIVE).await;
+    fail_many(w, 20, || task("charge"), "declined").await;
+    count_attempts(w, "default", 0, 20).await;
+    for _ in 0..3 {
+        w.advance(5 * MINUTE);
+        fail_many(w, 1, || task("charge"), "declined").await;
+        count_attempts(w, "default", 50, 1).await;
+    }
+    assert_eq!(problems(w).await, ["23 dead letters are left in default."]);
+}
+
+async fn one_failed_run_of_a_declared_schedule_is_a_problem_until_the_next_succeeds(w: &World) {
+    w.heartbeat(info("w1"), ALIVE).await;
+    w.declare(&[every(86_400, "default:nightly")], None).await;
+    w.ran(due_run(&w.due_schedule().await, 0, HOUR)).await;
+    fail_many(w, 1, || task("report"), "no such table").await;
+    assert_eq!(problems(w).await, ["report is failing in default."]);
+    w.advance(MINUTE);
+    succeed(w, 1, || task("report")).await;
+    assert_calm(w).await;
+}
+
+async fn a_forgotten_pause_becomes_a_problem(w: &World) {
+    w.heartbeat(info("w1"), ALIVE).await;
+    w.enqueue(task("charge")).await;
+    w.pause("default").await;
+    for level in ["warning", "problem"] {
+        assert_eq!(findings(w).await, [(level, "default is paused.".to_owned())]);
+        w.advance(12 * HOUR);
+    }
+}
+
+async fn a_queue_needs_no_worker_until_a_task_is_nearly_due(w: &World) {
+    w.enqueue(task("charge").delay(HOUR)).await;
+    for level in ["warning", "problem"] {
+        assert_eq!(findings(w).await, [(level, "No worker is serving default.".to_owned())]);
+        w.advance(HOUR);
+    }
+}
+
+on_all_stores!(
+    a_few_failing_groups_are_named_and_many_are_a_problem,
+    a_few_failing_ordered_groups_are_named_and_many_are_a_problem,
+    the_remedy_pauses_only_the_failing_groups,
+    the_backlog_of_a_failing_group_is_no_problem,
+    undone_sagas_are_no_problem_and_hide_none_that_owes_a_refund,
+    a_few_failures_in_a_quiet_time_are_no_outage,
+    an_outage_ends_although_its_error_stays_occasional,
+    one_failed_run_of_a_declared_schedule_is_a_problem_until_the_next_succeeds,
+    a_forgotten_pause_becomes_a_problem,
+    a_queue_needs_no_worker_until_a_task_is_nearly_due,
+);
