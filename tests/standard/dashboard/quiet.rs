@@ -146,7 +146,7 @@ async fn undone_sagas_are_no_problem_and_hide_none_that_owes_a_refund(w: &World)
     assert_calm(w).await;
 }
 
-async fn a_few_failures_in_a_quiet_time_are_no_outage(w: &World) {
+async fn a_few_failures_with_little_traffic_are_no_outage(w: &World) {
     w.heartbeat(info("w1"), ALIVE).await;
     fail_many(w, 6, || task("charge"), "declined").await;
     count_attempts(w, "default", 20, 6).await;
@@ -200,7 +200,7 @@ on_all_stores!(
     the_remedy_pauses_only_the_failing_groups,
     the_backlog_of_a_failing_group_is_no_problem,
     undone_sagas_are_no_problem_and_hide_none_that_owes_a_refund,
-    a_few_failures_in_a_quiet_time_are_no_outage,
+    a_few_failures_with_little_traffic_are_no_outage,
     an_outage_ends_although_its_error_stays_occasional,
     one_failed_run_of_a_declared_schedule_is_a_problem_until_the_next_succeeds,
     a_forgotten_pause_becomes_a_problem,

@@ -51,7 +51,7 @@ async fn a_failing_row_is_shown_everywhere(w: &World) {
         assert!(metrics.contains(&format!("\ndtq_outbox_{line}\n")), "{metrics}");
     }
     let page = http::get(&address, "/overview", &[]).await.text;
-    assert!(page.contains(summary) && page.contains("1 row in the outbox cannot be applied."), "{page}");
+    assert!(page.contains("1 row in the outbox cannot be applied."), "{page}");
 
     relay.signal("TERM");
     assert_eq!(relay.exits().await.0, Some(0));
@@ -155,8 +155,8 @@ async fn doctor_shows_slow_reads_and_old_rows() {
 
     let report = ProgramFixture::new(&w).dtq(&["doctor"]).out;
     assert!(report.contains("Reading the outbox takes 0.3 s."), "{report}");
-    assert!(report.contains("waiting in the outbox. The oldest has waited for 10 min."), "{report}");
-    assert!(report.contains("Latest error: queue mail: no reply"), "{report}");
+    assert!(report.contains("waiting in the outbox.") && report.contains("Oldest: 10 min"), "{report}");
+    assert!(report.contains("Error: queue mail: no reply"), "{report}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -78,15 +78,13 @@ impl StoreCommand {
 
 /// Gives the store the id that an outbox knows its owner by. That needs no access to the application's database.
 fn adopt_outbox(store: &StoreSettings, id: &str, confirmation: &Confirmation, out: &mut Output) -> CliResult {
-    // A store keeps its id for good, so a mistake could not be corrected.
+    // A store's id never changes, so a mistake could not be corrected.
     if id.len() < 32 || !id.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-') {
         return Err(CliError::usage(format!("{id:?} is not the id of a store: copy it from the worker's error")));
     }
     store.check_exists()?;
-    confirmation.ask(
-        "give the outbox to this store: the old store must be gone for good, and the tasks that were waiting there stay \
-         lost",
-    )?;
+    confirmation
+        .ask("give the outbox to this store: the old store must never run again, and its waiting tasks stay lost")?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(CliError::failure)?;
     if runtime.block_on(async { CliResult::Ok(store.client()?.store().identity(Some(id)).await?) })?.as_deref()
         != Some(id)

@@ -44,7 +44,7 @@ impl TaskSeries {
     /// Returns the latest time during which the task was broken.
     pub(super) fn last_outage(&self) -> Option<Range<Timestamp>> {
         let mut outages = self.0.rsplit(|(_, counts)| !is_broken(counts));
-        // In a quiet time, a few failures can reach that share by chance. So the first ones do not count.
+        // With little traffic, a few failures can reach that share by chance, so the first four do not count.
         let outage = outages.find(|points| {
             let counts: AttemptCounts = points.iter().map(|(_, counts)| counts).sum();
             let excess = counts.failures().saturating_sub(MIN_FAILURES - 1);
