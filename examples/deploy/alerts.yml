@@ -14,12 +14,20 @@ groups:
       # `max_over_time` bridges a scrape in which the problem was not seen. If your workers scale to zero, raise `for` above the
       # time that one needs to start.
       - alert: DtqProblem
-        expr: max_over_time(dtq_problems[1m]) > 0
+        expr: max_over_time(dtq_problems{kind!="unchecked"}[1m]) > 0
         for: 2m
         labels:
           severity: critical
         annotations:
           summary: "{{ $labels.kind }} {{ with $labels.queue }}(queue {{ . }}){{ end }}: `dtq doctor` has the details and a remedy."
+
+      - alert: DtqChecksIncomplete
+        expr: dtq_problems{kind="unchecked"} > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The store is too slow for the checks behind DtqProblem. Run `dtq doctor`."
 
       # Only a relay can count the rows of an outbox. Remove this rule for a week after you retire one.
       - alert: DtqNoRelay

@@ -76,7 +76,7 @@ async fn prometheus_accepts_the_metrics_of_a_store_with_many_queues(w: &World) {
     assert_accepted(&http::serve(client).await, "/metrics/fleet", r#"queue="other""#).await;
 }
 
-/// Checks that exactly these kinds of problems fire an alert if the metrics of the store stay as they are for some minutes.
+/// Checks that exactly these kinds of problems fire an alert if the metrics stay as they are for some minutes.
 async fn assert_firing(w: &World, minutes: u32, alerts: &[&str]) {
     let metrics = scrape(&http::serve(w.client()).await, "/metrics/fleet").await;
     let samples = metrics.lines().filter(|line| !line.starts_with('#')).map(|line| line.rsplit_once(' ').unwrap());

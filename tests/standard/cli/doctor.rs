@@ -125,7 +125,7 @@ async fn a_stalled_worker_is_found(w: &World) {
     w.heartbeat(one, std::time::Duration::from_secs(3600)).await;
     let ended = ProgramFixture::new(w).dtq(&["doctor"]);
     assert!(
-        ["A worker is stalled.", "Worker: w1", "Cannot: run async tasks"].iter().all(|it| ended.out.contains(it)),
+        ["A worker is stalled.", "Worker: w1", "Unable to: run async tasks"].iter().all(|it| ended.out.contains(it)),
         "{ended:?}"
     );
     assert_ne!(ended.code, Some(0));

@@ -22,8 +22,8 @@ async fn minutes(w: &World, count: usize, succeeded: u64, failed: u64) {
     }
 }
 
-/// Returns the levels and the headlines of the findings on the overview, after checking that `doctor` has the same in the
-/// same order, and that the metrics count the same problems. Leaves out that the servers of the tests have no
+/// Returns the levels and the headlines of the findings on the overview, after checking that `doctor` has the same in
+/// the same order, and that the metrics count the same problems. Leaves out that the servers of the tests have no
 /// append-only file.
 pub(super) async fn findings(w: &World) -> Vec<(&'static str, String)> {
     let page = open(w, "/overview?problems=all").await;

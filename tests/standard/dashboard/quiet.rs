@@ -1,6 +1,8 @@
 //! Red means that a person must act: failures that a healthy service always has are named, but are no problem.
 
+use dtq::store::DeclaredLimits;
 use dtq::store::sampling::sample_queues;
+use dtq::types::limits::GroupLimits;
 use dtq::types::{ErrorKind, Failure, OnDeadLetter, Status};
 use dtq_tests::{ProgramFixture, due_run, every, info, on_all_stores, task};
 
@@ -131,7 +133,7 @@ async fn undone_sagas_are_no_problem_and_hide_none_that_owes_a_refund(w: &World)
     w.heartbeat(info("w1"), ALIVE).await;
     end_sagas(w, 105, ErrorKind::Undone, "sold out").await;
     assert_calm(w).await;
-    assert_eq!(findings(w).await, [("note", "105 sagas in default ended with everything undone.".to_owned())]);
+    assert_eq!(findings(w).await, [("note", "105 sagas have been undone in default.".to_owned())]);
 
     end_sagas(w, 2, ErrorKind::Cleanup, "the refund was refused").await;
     w.advance(9 * HOUR);
@@ -165,15 +167,36 @@ async fn an_outage_ends_although_its_error_stays_occasional(w: &World) {
     assert_eq!(problems(w).await, ["23 dead letters are left in default."]);
 }
 
-async fn one_failed_run_of_a_declared_schedule_is_a_problem_until_the_next_succeeds(w: &World) {
+async fn one_failed_run_of_a_declared_schedule_is_a_problem_until_the_next(w: &World) {
     w.heartbeat(info("w1"), ALIVE).await;
-    w.declare(&[every(86_400, "default:nightly")], None).await;
-    w.ran(due_run(&w.due_schedule().await, 0, HOUR)).await;
-    fail_many(w, 1, || task("report"), "no such table").await;
+    w.declare(&[every(3600, "default:nightly")], None).await;
+    w.ran(due_run(&w.due_schedule().await, 1, MINUTE / 6)).await;
+    w.fail(&w.claim_one().await).await;
     assert_eq!(problems(w).await, ["report is failing in default."]);
-    w.advance(MINUTE);
-    succeed(w, 1, || task("report")).await;
+    w.advance(MINUTE / 6);
+    w.ran(due_run(&w.due_schedule().await, 1, MINUTE / 6)).await;
     assert_calm(w).await;
+}
+
+async fn a_tenant_is_behind_only_if_it_does_not_reach_its_limit(w: &World) {
+    w.heartbeat(info("w1"), ALIVE).await;
+    let groups = Some(GroupLimits::new(Some(1), None));
+    w.declare_limits("charge", DeclaredLimits { groups, ..DeclaredLimits::default() }).await;
+    w.enqueue_many(3000, || grouped("acme")).await;
+    count_attempts(w, "default", 60, 0).await;
+    let running = w.claim(1).await.remove(0);
+    let scale: serde_json::Value = open(w, "/api/v1/queues/default/scale").await.html.parse().unwrap();
+    assert_eq!([&scale["running"], &scale["desired_slots"]], [1, 1]);
+    w.succeed(&running).await;
+    for (per_minute, expected) in [(60, &[][..]), (20, &["default is falling behind."])] {
+        for _ in 0..7 {
+            count_attempts(w, "default", per_minute, 0).await;
+            next_minute(w);
+            w.enqueue_many(10, || grouped("acme")).await;
+            sample_queues(&*w.store()).await.unwrap();
+        }
+        assert_eq!(problems(w).await, expected);
+    }
 }
 
 async fn a_forgotten_pause_becomes_a_problem(w: &World) {
@@ -202,7 +225,8 @@ on_all_stores!(
     undone_sagas_are_no_problem_and_hide_none_that_owes_a_refund,
     a_few_failures_with_little_traffic_are_no_outage,
     an_outage_ends_although_its_error_stays_occasional,
-    one_failed_run_of_a_declared_schedule_is_a_problem_until_the_next_succeeds,
+    one_failed_run_of_a_declared_schedule_is_a_problem_until_the_next,
+    a_tenant_is_behind_only_if_it_does_not_reach_its_limit,
     a_forgotten_pause_becomes_a_problem,
     a_queue_needs_no_worker_until_a_task_is_nearly_due,
 );

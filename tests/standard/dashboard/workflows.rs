@@ -206,7 +206,7 @@ async fn failed_steps_that_their_workflows_handle_need_no_attention(w: &World) {
         fixture.reaches(&payment, Status::Succeeded).await;
     }
     worker.stop().await;
-    let note = "6 steps in default failed, and workflows dealt with that.";
+    let note = "6 failed steps have been handled in default.";
     assert_eq!(findings(w).await, [("note", note.to_owned())]);
     open(w, "/failures").await.shows("handled in default").has("Failed", "6");
 }

@@ -14,7 +14,7 @@ async fn assert_gives_way(proxy: &Proxy, faulty: &ProgramFixture, healthy: &Prog
 
     let _healthy = healthy.worker(&[]).await;
     assert_eq!(handle.result(TIMEOUT).await.unwrap(), 7);
-    let is_named = async || healthy.dtq(&["doctor"]).out.contains("Cannot: receive tasks").then_some(());
+    let is_named = async || healthy.dtq(&["doctor"]).out.contains("Unable to: receive tasks").then_some(());
     eventually("doctor names the worker", is_named).await;
 }
 

@@ -9,8 +9,19 @@ use dtq::types::{Delivery, Status};
 use dtq_tests::{LEASE, RETENTION, RedisServer, World, claim_request, task, worker};
 
 /// Keys that remain when a queue is empty. Those of producers and workers expire, or are removed by the next claim.
-const FIXED: [&str; 10] =
-    ["events", "counters", "priorities", "wake", "resume", "dead", "audit", "sweep", "cleanup", "clock"];
+const FIXED: [&str; 11] = [
+    "events",
+    "counters",
+    "priorities",
+    "wake",
+    "resume",
+    "dead",
+    "unfinished_sagas",
+    "audit",
+    "sweep",
+    "cleanup",
+    "clock",
+];
 
 pub(super) fn is_fixed(key: &str) -> bool {
     let of_queue = key.strip_prefix("dtq:{default}:").unwrap_or_default();

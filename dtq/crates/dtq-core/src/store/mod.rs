@@ -215,6 +215,12 @@ impl StoreWarning {
     pub fn new(message: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { message: message.into(), remedy: remedy.into(), stalls_work: false }
     }
+
+    /// Sets [`Self::stalls_work`].
+    #[doc(hidden)]
+    pub fn stalling(self, stalls_work: bool) -> Self {
+        Self { stalls_work, ..self }
+    }
 }
 
 impl fmt::Display for StoreWarning {

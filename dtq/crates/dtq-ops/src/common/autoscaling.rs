@@ -27,22 +27,26 @@ pub(crate) fn desired_slots(
         // Only a cancelled workflow can be due in a paused queue. It needs a worker to compensate.
         return if next_due.is_some() { stats.running.max(1) } else { stats.running };
     }
-    let slots = stats.running + for_ready_tasks(stats.queued, limits, groups, minutes);
+    let slots = stats.running + for_ready_tasks(stats, limits, groups, minutes);
     let slots = limits.concurrency.map_or(slots, |limit| slots.min(limit.into())).max(stats.running);
     let needs_worker = stats.queued > groups.stopped() || next_due.is_some_and(|due| due <= LOOKAHEAD);
     if needs_worker { slots.max(1) } else { slots }
 }
 
-fn for_ready_tasks(ready: u64, limits: &QueueLimits, groups: &GroupBacklogs, minutes: &[SeriesPoint]) -> u64 {
+fn for_ready_tasks(stats: &QueueStats, limits: &QueueLimits, groups: &GroupBacklogs, minutes: &[SeriesPoint]) -> u64 {
     // No task uses more than one slot.
     let task_seconds = mean_seconds(minutes).min(TARGET_SECONDS);
     let throttled = limits.tasks.iter().map(|task| task.throttled);
     let paused = groups.paused.iter().map(|group| group.queued);
     let limited = groups.limited.iter().map(|group| over_limit(group, task_seconds));
 
-    let ready = ready.saturating_sub(throttled.chain(paused).chain(limited).sum()) as f64;
+    let ready = stats.queued.saturating_sub(throttled.chain(paused).chain(limited).sum()) as f64;
     let permitted = starts_per_second(limits.rate) * TARGET_SECONDS;
-    (ready.min(permitted) * task_seconds / TARGET_SECONDS).ceil() as u64
+    let slots = (ready.min(permitted) * task_seconds / TARGET_SECONDS).ceil() as u64;
+    // A group at its limit reuses the slots of its running tasks.
+    let at_limit = groups.limited.iter().filter(|group| over_limit(group, task_seconds) > 0);
+    let reused: u64 = at_limit.filter_map(|group| group.effective.concurrency).map(u64::from).sum();
+    slots.saturating_sub(reused.min(stats.running))
 }
 
 /// Returns how many tasks of a group its limits keep from starting within the target time.

@@ -1,4 +1,4 @@
-//! The groups that an operator has paused or given their own limits.
+//! The groups of a queue, with their pauses and their limits.
 
 use std::cmp::Reverse;
 
@@ -122,14 +122,14 @@ pub(crate) fn busiest(limits: &QueueLimits) -> Vec<(&TaskLimit, &QueuedGroup)> {
     groups
 }
 
-/// The queued tasks that a pause or a group limit applies to. Covers the busiest groups, and those that have been paused longest.
+/// The queued tasks of the busiest groups, and of those that have been paused longest.
 pub(crate) struct GroupBacklogs {
     pub(crate) paused: Vec<PausedGroup>,
     /// Sorted by the number of queued tasks, largest first.
     pub(crate) limited: Vec<LimitedGroup>,
 }
 
-/// The queued tasks of one name, in a group that has limits and is not paused.
+/// The queued tasks of one name, in a group that is not paused.
 pub(crate) struct LimitedGroup {
     /// The limits that an operator has set for the group, if any.
     pub(crate) own: GroupOverride,
@@ -142,7 +142,7 @@ pub(crate) struct LimitedGroup {
 impl GroupBacklogs {
     pub(crate) async fn read(queue: &Queue, limits: &QueueLimits) -> Result<Self, StoreError> {
         let mut backlogs = Self { paused: limits.paused_groups.clone(), limited: Vec::new() };
-        // If all overridden groups are among the listed paused ones, there is nothing more to read.
+        // If all overridden groups are among the listed paused ones, no override needs to be read.
         let has_other_overrides = limits.overridden_group_count > backlogs.paused.len() as u64;
         let mut groups = busiest(limits);
         groups.retain(|(_, listed)| !backlogs.is_paused(&listed.group));
@@ -176,13 +176,23 @@ impl GroupBacklogs {
         self.paused_or(LimitedGroup::is_stopped)
     }
 
-    /// Returns the number of tasks that an operator has stopped or slowed down, and optionally those with a declared
-    /// limit.
-    pub(crate) fn restricted(&self, includes_declared: bool) -> u64 {
-        self.paused_or(if includes_declared { |group| group.effective.has_any() } else { LimitedGroup::is_slowed })
+    /// Returns the number of tasks that wait for their own group: because an operator has stopped it or slowed it down,
+    /// or because the groups reach their limits. `running` and `per_second` are what the whole queue achieves.
+    pub(crate) fn restricted(&self, running: f64, per_second: f64) -> u64 {
+        const REACHED: f64 = 0.8;
+
+        let limits = || self.limited.iter().map(|group| group.effective);
+        let slots: f64 = limits().filter_map(|limits| limits.concurrency).map(f64::from).sum();
+        let rate: f64 =
+            limits().filter(|limits| limits.rate.is_some()).map(|limits| starts_per_second(limits.rate)).sum();
+        self.paused_or(|group| {
+            group.is_slowed()
+                || group.effective.concurrency.is_some() && running >= REACHED * slots
+                || group.effective.rate.is_some() && per_second >= REACHED * rate
+        })
     }
 
-    fn paused_or(&self, counts: fn(&LimitedGroup) -> bool) -> u64 {
+    fn paused_or(&self, counts: impl Fn(&LimitedGroup) -> bool) -> u64 {
         let limited = self.limited.iter().filter(|group| counts(group)).map(|group| group.queued);
         self.paused.iter().map(|group| group.queued).chain(limited).sum()
     }

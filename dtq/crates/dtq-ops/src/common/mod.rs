@@ -1,7 +1,6 @@
 //! The queries and actions that the front ends share, and that are not in the Rust API.
 
 pub(crate) mod attempts;
-#[cfg(feature = "web")]
 pub(crate) mod autoscaling;
 pub(crate) mod events;
 pub(crate) mod groups;

@@ -64,7 +64,6 @@ pub(crate) struct QueueState {
     /// For how long the task that has been failing longest has done so.
     pub(crate) failing_for: Option<Duration>,
     /// The time until a task or a schedule is due.
-    #[cfg_attr(not(feature = "web"), expect(dead_code))]
     pub(crate) next_due: Option<Duration>,
     /// The last hour.
     pub(crate) minutes: Vec<SeriesPoint>,

@@ -13,8 +13,8 @@ use crate::text::phrases::{at_least, count_are, duration, number};
 /// How many findings of each kind a queue has at most. The Failures page lists all errors.
 const MAX_REPORTED: usize = 3;
 
-/// Returns a finding for each error of a queue that is failing, or that has left tasks to retry or requeue. If a task or
-/// a version has several errors, the most urgent one stands for all.
+/// Returns a finding for each error of a queue that is failing, or that has left tasks to retry or requeue. If a
+/// task or a version has several errors, the most urgent one stands for all.
 pub(super) fn find(queue: &QueueState, failures: &Failures, now: Timestamp) -> Vec<Finding> {
     // These have findings with their own remedies.
     let is_reported_elsewhere = |error: &CommonError| {
@@ -66,7 +66,7 @@ fn finding_of(error: &CommonError, now: Timestamp) -> Option<Finding> {
     let left = |tasks, noun| format!("{}{}", at_least(error.is_partial), count_are(tasks, noun));
     let (kind, headline) = match (error.state, error.suspected_version()) {
         (ErrorState::Failing, _) if error.unfinished_saga.is_some() => {
-            (Kind::UnfinishedSaga, format!("A cleanup of a saga has failed in {queue}."))
+            (Kind::UnfinishedSaga, format!("A saga's cleanup has failed in {queue}."))
         }
         (ErrorState::Failing, Some(version)) => {
             (Kind::FailingVersion, format!("Version {version} is failing in {queue}."))

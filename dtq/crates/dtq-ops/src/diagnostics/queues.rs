@@ -20,7 +20,7 @@ use crate::text::phrases::{count_are, duration, minute, number, percent};
 /// Shorter waits and attempts are never reported.
 const MIN_REPORTED_WAIT: Duration = Duration::from_secs(60);
 
-/// A queue that has been paused for this long was probably forgotten.
+/// A queue or a task that has been paused for this long was probably forgotten.
 const LONG_PAUSE: Duration = Duration::from_secs(12 * 3600);
 
 /// The number of minutes that the checks examine.
@@ -46,9 +46,9 @@ pub(super) async fn find(
     failures: &Failures,
 ) -> Result<Vec<Finding>, StoreError> {
     let now = overview.now();
-    let stopped = stopped(client, overview, queue).await?;
+    let stopped = stopped(client, overview, queue).await?.map(|found| overdue_after(found, queue.oldest));
     let isolated = failures.isolated_groups(&queue.name);
-    let has_backlog = has_common_backlog(overview, queue, &isolated);
+    let has_backlog = has_common_backlog(queue, &isolated);
     // The retries of a failing group expire without a backlog.
     let expiring = expiring(queue).filter(|_| has_backlog || isolated.is_empty());
     let found = [no_worker(overview, queue), expiring, paused(queue, now), stopped, unknown(queue, now)];
@@ -171,10 +171,12 @@ fn expiring(queue: &QueueState) -> Option<Finding> {
 fn paused(queue: &QueueState, now: Timestamp) -> Option<Finding> {
     let pause = queue.limits.paused.as_ref()?;
     let finding = groups::pause(Kind::Paused, format!("{} is paused.", queue.name), pause, queue.stats.queued, now);
-    Some(Finding {
-        level: if now.since(pause.since) < LONG_PAUSE { Level::Warning } else { Level::Problem },
-        ..finding
-    })
+    Some(overdue_after(finding, Some(now.since(pause.since))))
+}
+
+/// Turns the warning about a pause into a problem if that has lasted too long.
+fn overdue_after(finding: Finding, time: Option<Duration>) -> Finding {
+    if time >= Some(LONG_PAUSE) { Finding { level: Level::Problem, ..finding } } else { finding }
 }
 
 async fn stopped(client: &Client, overview: &Overview, queue: &QueueState) -> Result<Option<Finding>, StoreError> {
@@ -208,13 +210,13 @@ fn unknown(queue: &QueueState, now: Timestamp) -> Option<Finding> {
 }
 
 /// Returns false if nearly all queued tasks wait only for their own group, because that is failing or limited.
-fn has_common_backlog(overview: &Overview, queue: &QueueState, isolated: &[String]) -> bool {
-    // Without a free slot, the tasks of a group may not even reach its declared limits.
-    let has_free_slots = overview.workers_of(&queue.name).any(|worker| worker.running < worker.concurrency);
+fn has_common_backlog(queue: &QueueState, isolated: &[String]) -> bool {
+    let last = queue.last_minute();
+    let running = (queue.stats.running as f64).max(last.durations.sum.as_secs_f64() / 60.0);
     let failing = isolated.iter().filter_map(|group| queued_in(&queue.limits, group)).sum();
-    let own = queue.groups.restricted(has_free_slots).max(failing);
+    let own = queue.groups.restricted(running, last.attempts() as f64 / 60.0).max(failing);
     // The other tasks must amount to more than a minute of work.
-    queue.stats.queued.saturating_sub(own) > if own > 0 { queue.last_minute().attempts() } else { 0 }
+    queue.stats.queued.saturating_sub(own) > if own > 0 { last.attempts() } else { 0 }
 }
 
 /// Reports a queue whose wait has grown, unless its backlog is shrinking: the tasks of one large import get older, too.

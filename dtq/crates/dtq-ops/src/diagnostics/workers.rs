@@ -33,7 +33,7 @@ fn blocked(worker: &WorkerInfo) -> Option<Finding> {
 
 fn stalled(worker: &WorkerInfo) -> Option<Finding> {
     let finding = Finding::new(Kind::StalledWorker, "A worker is stalled.").fact("Worker", worker.id.as_str());
-    Some(finding.fact("Cannot", worker.stalled.clone()?))
+    Some(finding.fact("Unable to", worker.stalled.clone()?))
 }
 
 /// Reports two versions that read the same queues. Workers of other queues may be other programs.

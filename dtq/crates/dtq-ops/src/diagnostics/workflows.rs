@@ -11,7 +11,8 @@ use crate::text::phrases::{at_least, count, count_are};
 
 /// Reports workflows that stay blocked.
 pub(super) fn blocked(queue: &QueueState, failures: &Failures) -> Option<Finding> {
-    let errors: Vec<_> = failures.blocked().filter(|error| error.queue == queue.name).collect();
+    let errors: Vec<_> =
+        failures.in_queue(&queue.name).filter(|error| error.kind == ErrorKind::Blocked && error.stuck > 0).collect();
     let largest = errors.first()?;
     let workflows = count_are(errors.iter().map(|error| error.stuck).sum(), "workflow");
     let headline = format!("{}{workflows} blocked in {}.", at_least(largest.is_partial), queue.name);
@@ -54,10 +55,11 @@ pub(super) fn handled(queue: &QueueState, failures: &Failures) -> Option<Finding
     let errors = if sagas.is_empty() { &steps } else { &sagas };
     let (largest, name) = (errors.first()?, &queue.name);
     let (at_least, total) = (at_least(largest.is_partial), errors.iter().map(|error| error.count).sum());
+    let have = |noun| count(total, noun) + if total == 1 { " has" } else { " have" };
     let headline = if sagas.is_empty() {
-        format!("{at_least}{} in {name} failed, and workflows dealt with that.", count(total, "step"))
+        format!("{at_least}{} been handled in {name}.", have("failed step"))
     } else {
-        format!("{at_least}{} in {name} ended with everything undone.", count(total, "saga"))
+        format!("{at_least}{} been undone in {name}.", have("saga"))
     };
     Some(Finding::new(Kind::Handled, headline).caused_by(largest).fact("Task", largest.describe_names()))
 }

@@ -60,11 +60,7 @@ impl Store for PostgresStore {
         // A worker has one more connection, for notifications.
         let request = object! { "connections": self.target.options.pool_size + 1 };
         let warnings: Vec<Warning> = self.call("probe", request).send().await?;
-        let convert = |Warning { message, remedy, stalls_work }| {
-            let mut warning = StoreWarning::new(message, remedy);
-            warning.stalls_work = stalls_work;
-            warning
-        };
+        let convert = |found: Warning| StoreWarning::new(found.message, found.remedy).stalling(found.stalls_work);
         Ok(warnings.into_iter().map(convert).collect())
     }
 

@@ -203,7 +203,9 @@ fn replication(url: &Url, info: &str) -> Option<StoreWarning> {
     let wanted = url.replicas;
     if connected < wanted {
         let danger = format!("enqueue fails, because the URL has replicas={wanted} and the primary has {connected}");
-        return Some(StoreWarning::new(danger, "start a replica, or lower the replicas option in the URL"));
+        return Some(
+            StoreWarning::new(danger, "start a replica, or lower the replicas option in the URL").stalling(true),
+        );
     }
     if matches!(url.servers, Servers::Single) {
         return None;

@@ -117,8 +117,8 @@ async fn identify(store: &dyn Store, proposed: Option<&str>, owner: Option<&Owne
     if owner.is_some_and(|owner| proposed == Some(&owner.store)) {
         tracing::error!(
             store = store.location().address.as_str(),
-            "the store has lost its data: its waiting tasks are gone, except those that are still in the outbox; to get \
-             them back, stop the workers and restore a backup of the store"
+            "the store has lost its data: its waiting tasks are gone, except those that are still in the outbox; to \
+             get them back, stop the workers and restore a backup of the store"
         );
     }
     store.identity(proposed).await

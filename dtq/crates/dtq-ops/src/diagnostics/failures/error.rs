@@ -79,6 +79,7 @@ pub(crate) struct Selection {
     /// The number of tasks.
     pub(crate) count: u64,
     /// The one that failed last.
+    #[cfg_attr(not(feature = "web"), expect(dead_code))]
     pub(crate) latest: Option<TaskId>,
     /// Selects these tasks, and also those that were not read.
     pub(crate) filter: TaskFilter,
@@ -190,7 +191,7 @@ impl CommonError {
         self.specific_repair().unwrap_or_else(|| "fix the cause".to_owned())
     }
 
-    /// Returns that only if something is known about the cause.
+    /// Returns the repair if something is known about the cause.
     pub(crate) fn specific_repair(&self) -> Option<String> {
         Some(match &self.suspect {
             _ if self.kind == ErrorKind::RateLimited => {

@@ -26,7 +26,7 @@ impl Alike<'_> {
 }
 
 /// Groups tasks by the kind and the pattern of their error. The tasks of a group keep their order.
-fn by_pattern<'a>(tasks: impl IntoIterator<Item = &'a TaskSummary>) -> Vec<Alike<'a>> {
+pub(super) fn by_pattern<'a>(tasks: impl IntoIterator<Item = &'a TaskSummary>) -> Vec<Alike<'a>> {
     let mut groups = BTreeMap::new();
     for task in tasks {
         let Some(failure) = &task.last_failure else { continue };

@@ -9,7 +9,7 @@ use dtq_runtime::admin::TaskFilter;
 use dtq_runtime::client::Client;
 
 use super::error::{CommonError, ErrorState, Selection};
-use super::grouping::{Alike, by_error};
+use super::grouping::{Alike, by_error, by_pattern};
 use super::sample::{MIN_FAILURES, RecentSuccesses, Sample, failed_at, is_stuck, names_of};
 use super::series::{INTERVAL, TaskSeries};
 use super::versions::Evidence;
@@ -65,11 +65,12 @@ impl Investigation<'_> {
         let common = by_error(sample.tasks.iter().filter(|task| !separate.contains(&task.id)));
         let of_groups = groups.separate.values().flat_map(|tasks| by_error(tasks.iter().copied()));
 
+        let patterns = by_pattern(&sample.tasks);
         let mut errors = Vec::new();
         let (mut ongoing, mut stopped) = (0, 0);
         let is_new = |task: &&TaskSummary| failed_at(task).is_none_or(|at| self.overview.now().since(at) < LONG_QUIET);
         for alike in common.into_iter().chain(of_groups) {
-            let Some(mut error) = self.describe(&alike, sample) else { continue };
+            let Some(mut error) = self.describe(&alike, &patterns, sample) else { continue };
             let is_separate = separate.contains(&error.example);
             let rank = if alike.tasks.iter().any(is_new) { &mut ongoing } else { &mut stopped };
             *rank += 1;
@@ -117,11 +118,13 @@ impl Investigation<'_> {
     }
 
     pub(super) fn old_errors(&self, sample: &Sample) -> Vec<CommonError> {
-        by_error(&sample.tasks).iter().filter_map(|alike| self.describe(alike, sample)).collect()
+        let patterns = by_pattern(&sample.tasks);
+        by_error(&sample.tasks).iter().filter_map(|alike| self.describe(alike, &patterns, sample)).collect()
     }
 
-    /// Describes tasks as far as their summaries tell. Returns `None` if there are none.
-    fn describe(&self, alike: &Alike<'_>, sample: &Sample) -> Option<CommonError> {
+    /// Describes tasks as far as their summaries tell. Returns `None` if there are none. `patterns` has the whole
+    /// sample, because computing them for each error would be slow.
+    fn describe(&self, alike: &Alike<'_>, patterns: &[Alike<'_>], sample: &Sample) -> Option<CommonError> {
         let Alike { kind, pattern, tasks } = alike;
         let latest = tasks.iter().max_by_key(|task| failed_at(task))?;
         let is_owed = *kind == ErrorKind::Cleanup;
@@ -141,8 +144,10 @@ impl Investigation<'_> {
                 Status::DeadLettered if !is_owed => filter.finished_since = Some(self.horizon.into()),
                 _ => {}
             }
+            let candidates = patterns.iter().filter(|other| pattern.is_none() || other.pattern == *pattern);
+            let candidates = candidates.flat_map(|other| &other.tasks);
+            let selected = candidates.filter(|task| filter.matches(task, self.overview.now())).count() as u64;
             filter.error_pattern.clone_from(pattern);
-            let selected = sample.tasks.iter().filter(|task| filter.matches(task, self.overview.now())).count() as u64;
             let own = tasks.iter().filter(|task| task.status == status);
             let latest = own.clone().max_by_key(|task| failed_at(task)).map(|task| task.id.clone());
             Selection { count: own.count() as u64, latest, filter, selected }
@@ -256,7 +261,8 @@ impl Investigation<'_> {
         is_isolated: bool,
         successes: &RecentSuccesses,
     ) -> Result<ErrorState, StoreError> {
-        if error.is_about_cleanups() || error.kind.postpones() && error.unfinished > 0 {
+        let is_blocked = error.kind == ErrorKind::Blocked && error.stuck > 0;
+        if error.is_about_cleanups() || is_blocked || error.kind.postpones() && error.unfinished > 0 {
             return Ok(ErrorState::Failing);
         }
         if self.is_paused(error) && (error.unfinished > 0 || error.count >= MIN_FAILURES && !error.is_handled) {
@@ -268,7 +274,7 @@ impl Investigation<'_> {
         }
         let is_significant = is_significant(error, &alike.tasks)
             || self.stays_rate_limited(alike)
-            || self.is_failed_schedule(error, successes)
+            || self.is_failed_schedule(alike)
             || self.has_lasted(alike).await?;
         Ok(if !is_significant {
             if error.is_handled { ErrorState::Handled } else { ErrorState::Minor }
@@ -280,11 +286,10 @@ impl Investigation<'_> {
     }
 
     /// Returns true if the latest run of a declared schedule has become a dead letter. No caller would notice that.
-    fn is_failed_schedule(&self, error: &CommonError, successes: &RecentSuccesses) -> bool {
-        let mut schedules = self.queue.schedules.iter().map(|info| &info.schedule);
-        error.dead_letters.count > 0
-            && schedules.any(|own| own.origin == ScheduleOrigin::Code && error.names.contains(&own.spec.task))
-            && successes.of(error).iter().all(|task| task.finished_at < error.last_failure_at)
+    fn is_failed_schedule(&self, alike: &Alike<'_>) -> bool {
+        let declared = self.queue.schedules.iter().filter(|info| info.schedule.origin == ScheduleOrigin::Code);
+        let mut runs = declared.filter_map(|info| info.schedule.last_task_id.as_ref());
+        runs.any(|run| alike.tasks.iter().any(|task| task.id == *run && task.status == Status::DeadLettered))
     }
 
     /// Returns true if the task with the most attempts has been failing for a long time.
@@ -332,8 +337,7 @@ impl Investigation<'_> {
 fn is_significant(error: &CommonError, tasks: &[&TaskSummary]) -> bool {
     let are_many_stuck = error.stuck > 0 && error.stuck + error.tasks_behind >= MIN_FAILURES;
     match error.kind {
-        ErrorKind::RateLimited => false,
-        ErrorKind::Blocked => error.stuck > 0,
+        ErrorKind::RateLimited | ErrorKind::Blocked => false,
         ErrorKind::WorkerLost if tasks.iter().any(|task| task.attempt >= CRASH_LOOP_ATTEMPT) => true,
         // A workflow may expect an error, such as a declined card, but not an outage that a deployment has caused.
         _ if error.is_handled => are_many_stuck || error.is_outage && error.suspect.is_some(),

@@ -26,7 +26,7 @@ pub(super) type FailingGroups<'a> = BTreeMap<&'a str, FailingGroup<'a>>;
 /// Sorts the tasks that have a group by their name and their group. It leaves out the errors that need a person even if
 /// they concern only one group.
 pub(super) fn by_name(sample: &Sample) -> BTreeMap<&str, FailingGroups<'_>> {
-    let needs_person = |kind: ErrorKind| kind.postpones() || kind == ErrorKind::WorkerLost;
+    let needs_person = |kind: ErrorKind| kind.postpones() || matches!(kind, ErrorKind::WorkerLost | ErrorKind::Blocked);
     let mut names = BTreeMap::<_, FailingGroups<'_>>::new();
     for task in sample.tasks.iter().filter(|task| !kind_of(task).is_some_and(needs_person)) {
         let Some(group) = &task.group else { continue };

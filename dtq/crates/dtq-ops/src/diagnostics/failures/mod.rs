@@ -16,7 +16,7 @@ mod versions;
 use std::collections::HashSet;
 
 use dtq_core::store::StoreError;
-use dtq_core::types::{ErrorKind, QueueName, TaskSummary};
+use dtq_core::types::{QueueName, TaskSummary};
 use dtq_runtime::admin::unavailable::Unavailable;
 use dtq_runtime::client::Client;
 #[cfg(feature = "web")]
@@ -76,11 +76,6 @@ impl Failures {
     #[cfg(feature = "web")]
     pub(crate) fn problems(&self) -> u64 {
         self.errors.iter().filter(|error| error.is_problem()).count() as u64
-    }
-
-    /// Returns the errors of workflows that stay blocked.
-    pub(super) fn blocked(&self) -> impl Iterator<Item = &CommonError> {
-        self.errors.iter().filter(|error| error.kind == ErrorKind::Blocked && error.stuck > 0)
     }
 
     pub(super) fn in_queue<'a>(&'a self, queue: &'a QueueName) -> impl Iterator<Item = &'a CommonError> {

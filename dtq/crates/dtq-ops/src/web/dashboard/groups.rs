@@ -133,7 +133,7 @@ impl<'a> GroupButtons<'a> {
     }
 
     pub(super) fn resume(&self) -> Markup {
-        let effect = format!("The tasks of {} can start. It keeps its own limits.", self.names());
+        let effect = format!("The tasks of {} can start. The group keeps its own limits.", self.names());
         self.form().ask("Resume", &effect, &[("resume-group", "Resume group")])
     }
 

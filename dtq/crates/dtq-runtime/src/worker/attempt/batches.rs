@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dtq_core::internal::{canonical, lock};
-use dtq_core::types::{Delivery, Lease, stored_secrets};
+use dtq_core::types::{Delivery, Lease, QueueName, stored_secrets};
 use tokio_util::sync::CancellationToken;
 
 use super::batch_permits::BatchPermits;
@@ -36,6 +36,8 @@ struct Key {
     /// The number of tasks at which the batch is full.
     size: u32,
     shared_arguments: Vec<u8>,
+    /// Their queue, if it has its own slots.
+    pool: Option<QueueName>,
 }
 
 /// Returns the arguments that are not collected. Equal secrets have different ciphertexts, so they are decrypted.
@@ -103,15 +105,17 @@ impl Batches {
         options: &BatchOptions,
         delivery: Delivery,
         token: CancellationToken,
-        key_ring: &KeyRing,
+        worker: &WorkerState,
     ) -> Option<Arc<OpenBatch>> {
         let failures = delivery.lease.attempt.saturating_sub(1);
         let size = if delivery.suspect { 1 } else { (options.size / SPLIT_FACTOR.saturating_pow(failures)).max(1) };
         let count = |size| usize::try_from(size).unwrap_or(usize::MAX);
+        let queue = delivery.lease.task_id.queue();
         let key = Key {
             task: delivery.task.clone(),
             size,
-            shared_arguments: shared_arguments(&delivery.payload, options, key_ring),
+            shared_arguments: shared_arguments(&delivery.payload, options, worker.client.key_ring()),
+            pool: worker.config.queue_slots.contains_key(queue).then(|| queue.clone()),
         };
 
         let wait_ends = delivery.claimed_at.plus(options.wait.min(self.max_wait));

@@ -261,7 +261,7 @@ impl Executor {
     fn join_batch(&self, batch: BatchOptions, delivery: Delivery, token: CancellationToken, permits: Permits) {
         // The batch acquires one slot for all its tasks when it starts.
         drop(permits);
-        let Some(opened) = self.batches.add(&batch, delivery, token, self.worker.client.key_ring()) else { return };
+        let Some(opened) = self.batches.add(&batch, delivery, token, &self.worker) else { return };
         let this = self.clone();
         self.worker.tracker.spawn(in_process(boxed(async move {
             let leave = |member: Member| this.release(member.delivery);

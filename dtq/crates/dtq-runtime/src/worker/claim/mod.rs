@@ -58,9 +58,9 @@ const RECENTLY_BLOCKED: Duration = Duration::from_millis(500);
 const HEAD_START: Duration = Duration::from_millis(50);
 
 impl ClaimLoop {
-    /// Creates the claim loops of a worker. Each pool of slots has one for the queues that have only plain functions, and
-    /// one for the others. The first claims only when a thread is free, so that the store need not skip any task. A
-    /// worker with workflows has another loop for their resumptions, which must not wait for a slot.
+    /// Creates the claim loops of a worker. Each pool of slots has one for the queues that have only plain functions,
+    /// and one for the others. The first claims only when a thread is free, so that the store need not skip any task.
+    /// A worker with workflows has another loop for their resumptions, which must not wait for a slot.
     pub(crate) fn all(executor: &Executor, monitor: &LoopMonitor, has_subscribers: bool) -> Vec<Self> {
         let WorkerState { config, registry, slots: pools, .. } = &*executor.worker;
         let queues = || config.queues.iter().map(|(name, weight)| Queue::new(name.clone(), *weight, registry));

@@ -50,7 +50,7 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
             div { (held_groups(&visit, queue)) (groups::busiest(&visit, queue)) }
         }
         div.actions.more {
-            @if visit.trouble_of(&name).is_some() { (pause_or_resume(&visit, queue)) }
+            @if visit.trouble_of(&name).is_some() && queue.limits.paused.is_none() { (pause_or_resume(&visit, queue)) }
             (limits_form(&visit, queue)) (groups::forms_for_any(&visit, &name)) (purge_form(&visit, queue))
         }
     };

@@ -29,7 +29,7 @@ use crate::web::dashboard::fields::{link, queue_link, task_link, tasks_link};
 use crate::web::dashboard::findings;
 use crate::web::dashboard::forms::{Form, change};
 use crate::web::dashboard::layout::Page;
-use crate::web::dashboard::parts::{fact, head, long_fact, message, or_notice, prose, status};
+use crate::web::dashboard::parts::{fact, head, long_fact, message, or_notice, status};
 use crate::web::dashboard::visit::Visit;
 use crate::web::errors::HttpError;
 use crate::web::visibility::values;
@@ -65,7 +65,7 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
     };
     let is_failed_workflow =
         !history.events.is_empty() && task.status.is_terminal() && task.status != Status::Succeeded;
-    let refusal = if is_failed_workflow { visit.client().requeue_refusal(&task.id).await? } else { None };
+    let refusal = if is_failed_workflow { visit.client().requeue_refusal(&task.id).await.ok().flatten() } else { None };
     // Pressing the button leads to the risks, and offers force.
     let can_requeue = matches!(refusal, None | Some(ActionOutcome::NeedsForce(_)));
     let main = html! {
@@ -157,8 +157,9 @@ fn undoing(history: &WorkflowHistory) -> Markup {
         @if let Some(reason) = reason { (fact("Reason", reason)) }
         @if let Some(HistoryEvent { name, error: Some(error), .. }) = failed {
             (long_fact("Failed", html! {
-                (name) ": " (prose(&error.message)) ". You can repeat it once the other steps have ended."
+                (name) ": " (message(&error.message))
             }))
+            (long_fact("Remedy", "You can repeat it once the other steps have ended."))
         }
     }
 }
@@ -204,13 +205,14 @@ fn status_facts(task: &Record, wait: Option<String>, now: Timestamp) -> impl Ite
         Status::Retrying => Some(task.attempt.saturating_add(1)),
         _ => None,
     };
-    let is_blocked = task.cancel_requested && task.status == Status::Retrying;
+    // Otherwise the headline says so.
+    let is_cancelled_while_blocked = task.cancel_requested && describe_status(task).0 == Level::Problem;
     let facts = [
         ("Waits for", task.waits_for.clone().filter(|awaited| !awaited.is_empty())),
         ("Waits because", wait),
         ("Attempt", attempt.map(|number| format!("{number}{limit}"))),
         ("Due", task.due_at.map(time)),
-        ("Cancellation", is_blocked.then(|| "requested".to_owned())),
+        ("Cancellation", is_cancelled_while_blocked.then(|| "requested".to_owned())),
         ("Finished", task.finished_at.map(time)),
         ("Discarded", task.discarded_at.map(time)),
     ];
@@ -280,8 +282,9 @@ fn buttons_for_unsuccessful(visit: &Visit, task: &Record, history: &WorkflowHist
     let is_stopped_by_step_in_doubt =
         has_cleanup_error && history.steps().any(|step| step.state == HistoryEventState::InDoubt);
     html! {
-        @if can_requeue || has_cleanup_error { (form().button("requeue", if has_cleanup_error { "Continue" } else { "Requeue" })) }
+        @if can_requeue && !has_cleanup_error { (form().button("requeue", "Requeue")) }
         @if has_cleanup_error {
+            (form().button("requeue", "Continue"))
             @let effect = "Do this only if its failed compensations and final steps are no longer needed, and its \
                            steps in doubt have left no effect. The remaining compensations then run.";
             (form().ask("I have done it by hand", effect, &[("skip-failed", "Skip failed steps")]))
