@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use dtq_tests::{stdout_of, workspace_dir};
+use dtq_tests::{run, stdout_of, workspace_dir};
 
 use super::cargo_in;
 
@@ -26,11 +26,27 @@ pub(super) fn beside(name: &str, dependencies: &str, main: &str) -> PathBuf {
 
 /// A program can link only one version of SQLite, so dtq supports many versions of `rusqlite`.
 #[test]
-fn sqlx_and_diesel_can_be_used_beside_dtq() {
-    for (name, version) in [("sqlx", "0.8"), ("sqlx", "0.9"), ("diesel", "2")] {
+fn other_drivers_can_be_used_beside_dtq() {
+    for (name, version) in [("sqlx", "0.8"), ("sqlx", "0.9"), ("diesel", "=2.2.3"), ("diesel", "2")] {
         let other = format!("{name} = {{ version = \"{version}\", features = [\"sqlite\"] }}");
         let dependencies = format!("[dependencies]\ndtq.path = \"DTQ\"\n{other}\n");
-        beside(&format!("{name}-{version}").replace('.', "-"), &dependencies, "fn main() {}");
+        beside(&format!("{name}-{version}").replace(['.', '='], "-"), &dependencies, "fn main() {}");
+    }
+}
+
+/// docs/operations/sqlite.md names these.
+#[test]
+fn older_orms_conflict_with_the_sqlite_feature() {
+    for other in [
+        r#"sea-orm = { version = "~1.0", features = ["sqlx-postgres"] }"#,
+        r#"diesel = { version = "=2.2.2", features = ["sqlite"] }"#,
+    ] {
+        let dtq = r#"dtq = { path = "DTQ", default-features = false, features = ["postgres", "cli", "web"] }"#;
+        let folder = beside("older-orm", &format!("[dependencies]\n{dtq}\n{other}"), "");
+        let manifest = folder.join("Cargo.toml");
+        fs::write(&manifest, fs::read_to_string(&manifest).unwrap().replace(r#""web""#, r#""sqlite""#)).unwrap();
+        let errors = run(cargo_in(&folder).arg("generate-lockfile")).err;
+        assert!(errors.contains("links to the native library `sqlite3`"), "{other}: {errors}");
     }
 }
 

@@ -19,9 +19,12 @@ const COMMON: &str = r#"
     tokio = "1"
 "#;
 
-/// Creates a program from these modules of the folder `programs`. Each has a function for each route.
+/// Creates a program from these modules of the folder `programs`. Each has a function for each route that it supports.
 fn program(name: &str, dependencies: &str, modules: &[(&str, &str)]) -> PathBuf {
-    let calls_of = |route| modules.iter().map(move |(module, _)| format!("{module}::{route}().await.unwrap();"));
+    let calls_of = |route| {
+        let supporting = modules.iter().filter(move |(_, code)| code.contains(&format!("pub async fn {route}")));
+        supporting.map(move |(module, _)| format!("{module}::{route}().await.unwrap();"))
+    };
     // The first calls name no client, so they come before the process has a second store.
     let calls: String = ["via_outbox", "in_transaction"].into_iter().flat_map(calls_of).collect();
     let declarations: String = modules.iter().map(|(module, _)| format!("mod {module};")).collect();
@@ -49,39 +52,65 @@ async fn output_of(name: &str, folder: &std::path::Path) -> String {
     stdout_of(command.env("DTQ_URL", "none:").current_dir(empty.path()))
 }
 
-const SQLX: (&str, &str) = ("with_sqlx", include_str!("programs/with_sqlx.rs"));
+macro_rules! module {
+    ($name:literal) => {
+        ($name, include_str!(concat!("programs/", $name, ".rs")))
+    };
+}
 
-fn sqlx(version: &str) -> String {
-    let features = r#"["runtime-tokio", "postgres", "sqlite"]"#;
-    format!(r#"sqlx = {{ version = "{version}", default-features = false, features = {features} }}"#)
+/// What the modules for SeaORM and Diesel print.
+const ORMS: &str = "sea_orm on Postgres\nsea_orm on SQLite\ndiesel::Postgres\ndiesel::Sqlite\n";
+
+/// Ends a list of dependencies, and adds dtq's own SQLite to the program.
+const WITH_SQLITE_STORE: &str = "\n[features]\ndefault = [\"dtq/sqlite\"]";
+
+fn orms(sea_orm: &str, diesel: &str) -> String {
+    let features = r#"["runtime-tokio", "sqlx-postgres", "sqlx-sqlite"]"#;
+    format!(
+        r#"
+        sea-orm = {{ version = "{sea_orm}", default-features = false, features = {features} }}
+        diesel = {{ version = "{diesel}", default-features = false, features = ["postgres", "sqlite", "r2d2"] }}
+        "#
+    )
+}
+
+/// Runs the drivers that can share a program, and one more module, which prints `more_output`. `closure` is how this
+/// version of diesel-async takes the `$body` of a transaction.
+async fn run_together(name: &str, dependencies: &str, closure: &str, more: (&str, &str), more_output: &str) -> PathBuf {
+    let with_deadpool = format!("macro_rules! body {{ ($conn:ident, $body:block) => {{ {closure} }} }}\n")
+        + include_str!("programs/with_diesel_async.rs");
+    let modules = [
+        module!("with_sea_orm"),
+        module!("with_diesel"),
+        module!("with_sqlx"),
+        module!("with_tokio_postgres"),
+        ("with_diesel_async", &with_deadpool),
+        more,
+    ];
+    let folder = program(name, dependencies, &modules);
+    let ran =
+        format!("{ORMS}sqlx::Postgres\nsqlx::Sqlite\ntokio_postgres\ndeadpool_postgres\ndiesel_async\n{more_output}\n");
+    assert_eq!(output_of(name, &folder).await, ran);
+    // A program has only one pool of diesel-async.
+    let with_bb8 = with_deadpool
+        .replace("deadpool", "bb8")
+        .replace("builder(manager).build()?", "builder().build(manager).await?");
+    fs::write(folder.join("src/with_diesel_async.rs"), with_bb8).unwrap();
+    assert_eq!(output_of(name, &folder).await, ran);
+    folder
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_driver_commits_rolls_back_and_relays_and_its_misuse_is_explained() {
-    let dependencies = sqlx("0.9")
+    let dependencies = orms("2", "2")
         + r#"
         deadpool-postgres = "0.15"
-        diesel = { version = "2", default-features = false, features = ["postgres", "r2d2"] }
         diesel-async = { version = "0.10", features = ["postgres", "deadpool", "bb8"] }
-        sea-orm = { version = "2", default-features = false, features = ["runtime-tokio", "sqlx-postgres"] }
+        sqlx = { version = "0.9", default-features = false, features = ["runtime-tokio", "postgres", "sqlite"] }
         tokio-postgres = "0.7"
     "#;
-    let modules = [
-        SQLX,
-        ("with_sea_orm", include_str!("programs/with_sea_orm.rs")),
-        ("with_tokio_postgres", include_str!("programs/with_tokio_postgres.rs")),
-        ("with_diesel", include_str!("programs/with_diesel.rs")),
-        ("with_diesel_async", include_str!("programs/with_diesel_async.rs")),
-    ];
-    let folder = program("drivers", &dependencies, &modules);
-    let ran = "sqlx::Postgres\nsqlx::Sqlite\nsea_orm\ntokio_postgres\ndeadpool_postgres\ndiesel\ndiesel_async\n";
-    assert_eq!(output_of("drivers", &folder).await, ran);
-    // A program has only one pool of diesel-async.
-    let with_bb8 = include_str!("programs/with_diesel_async.rs")
-        .replace("deadpool", "bb8")
-        .replace("builder(manager).build()?", "builder().build(manager).await?");
-    fs::write(folder.join("src/with_diesel_async.rs"), with_bb8).unwrap();
-    assert_eq!(output_of("drivers", &folder).await, ran);
+    let executor = module!("with_sea_orm_executor");
+    let folder = run_together("drivers", &dependencies, "async |$conn| $body", executor, "executor").await;
 
     fs::write(folder.join("src/main.rs"), include_str!("programs/mistakes.rs")).unwrap();
     let _one_build_at_a_time = fixtures();
@@ -99,7 +128,30 @@ async fn each_driver_commits_rolls_back_and_relays_and_its_misuse_is_explained()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_previous_version_of_sqlx_works_too() {
-    let folder = program("previous-sqlx", &sqlx("0.8"), &[SQLX]);
-    assert_eq!(output_of("previous-sqlx", &folder).await, "sqlx::Postgres\nsqlx::Sqlite\n");
+async fn older_drivers_work_beside_the_sqlite_store() {
+    let dependencies = orms("1.1", "2")
+        + r#"
+        deadpool-postgres = "0.15"
+        diesel-async = { version = "=0.7.0", features = ["postgres", "deadpool", "bb8"] }
+        rusqlite = "=0.32.1"
+        sqlx = { version = "=0.8.6", default-features = false, features = ["runtime-tokio", "postgres", "sqlite"] }
+        tokio-postgres = "=0.7.19"
+    "# + WITH_SQLITE_STORE;
+    let closure = "|$conn| Box::pin(async move { $body })";
+    run_together("older-drivers", &dependencies, closure, module!("with_rusqlite"), "rusqlite").await;
+}
+
+/// These need an older SQLite than the store does.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_oldest_orms_work_without_the_sqlite_store() {
+    let folder = program("oldest-orms", &orms("=1.0.0", "~2.0"), &[module!("with_sea_orm"), module!("with_diesel")]);
+    assert_eq!(output_of("oldest-orms", &folder).await, ORMS);
+}
+
+/// It needs a newer SQLite than the other drivers accept.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_newest_rusqlite_works_beside_the_sqlite_store() {
+    let dependencies = format!(r#"rusqlite = "0.44"{WITH_SQLITE_STORE}"#);
+    let folder = program("newest-rusqlite", &dependencies, &[module!("with_rusqlite")]);
+    assert_eq!(output_of("newest-rusqlite", &folder).await, "rusqlite\n");
 }

@@ -21,7 +21,7 @@ pub type DatabaseFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, BoxError>
     note = "a pool is not a transaction: call `pool.begin()`, and pass `&mut tx` for sqlx, or `&tx` for SeaORM and \
             tokio-postgres",
     note = "if `tx` is already a reference, as in a helper function, pass `&mut *tx` or `tx`",
-    note = "with Diesel, call the function whose name ends in `_blocking`"
+    note = "with Diesel or rusqlite, call the function whose name ends in `_blocking`"
 )]
 pub trait Transaction<M>: Send {
     /// Returns the kind of the database.
@@ -37,7 +37,7 @@ pub trait Transaction<M>: Send {
 /// A [`Transaction`] of a synchronous driver, such as Diesel.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a synchronous database connection that dtq supports",
-    label = "expected the connection of an open transaction, such as `&mut *conn`",
+    label = "expected the connection of an open transaction, such as `&mut *conn`, or `&tx` for rusqlite",
     note = "declare the driver once in the program, for example with `dtq::driver!(diesel::Postgres);`",
     note = "with an async driver, call the function without `_blocking`"
 )]
@@ -95,63 +95,80 @@ pub fn unblock<T: Send + 'static>(
 /// | `driver!(..)` | Enqueue with | [`App::outbox`](crate::App::outbox) takes |
 /// |---|---|---|
 /// | `sqlx::Postgres`, `sqlx::Sqlite`, `sqlx::Any` (0.8.6 and 0.9) | `.in_transaction(&mut tx).await` | `Pool` |
-/// | `sea_orm::Postgres` (2) | `.in_transaction(&tx).await` | `DatabaseConnection` |
+/// | `sea_orm` (1 and 2) | `.in_transaction(&tx).await` | `DatabaseConnection` |
 /// | `tokio_postgres` (0.7.19 or later) | `.in_transaction(&tx).await` | nothing: it has no pool |
 /// | `deadpool_postgres` | `.in_transaction(&tx).await` | `Pool` |
-/// | `diesel::Postgres` (2, with the `r2d2` feature) | `.in_transaction_blocking(&mut *conn)` | `r2d2::Pool` |
-/// | `diesel_async::deadpool`, `diesel_async::bb8` (0.10, Postgres) | `.in_transaction(&mut *conn).await` | `Pool` |
+/// | `diesel::Postgres`, `diesel::Sqlite` (2, with `r2d2`) | `.in_transaction_blocking(&mut *conn)` | `r2d2::Pool` |
+/// | `diesel_async::deadpool`, `diesel_async::bb8` (0.7 to 0.10) | `.in_transaction(&mut *conn).await` | `Pool` |
+/// | `rusqlite` (0.32.1 to 0.44) | `.via_outbox_blocking(&tx)` | `Arc<Mutex<Connection>>` |
 ///
 /// Each also accepts a connection in place of a transaction, so a helper function needs only one version.
 ///
-/// The driver's crate must be a direct dependency and must not be renamed. `sqlx::Any` supports Postgres and SQLite.
+/// The driver's crate must be a direct dependency and must not be renamed. `sqlx::Any` and `sea_orm` support Postgres
+/// and SQLite, and `diesel_async` only Postgres. On SQLite, call `via_outbox` in place of `in_transaction`.
 #[macro_export]
 macro_rules! driver {
     (sqlx::Postgres) => {
-        $crate::driver!(@sqlx Postgres, PgConnection, |_connection| "postgres", |_pool| "postgres");
+        $crate::driver!(@sqlx Postgres, PgConnection, |own| Dialect::Postgres, |_| Dialect::Postgres);
     };
     (sqlx::Sqlite) => {
-        $crate::driver!(@sqlx Sqlite, SqliteConnection, |_connection| "sqlite", |_pool| "sqlite");
+        $crate::driver!(@sqlx Sqlite, SqliteConnection, |own| Dialect::Sqlite, |_| Dialect::Sqlite);
     };
     (sqlx::Any) => {
         $crate::driver!(
             @sqlx Any, AnyConnection,
-            |connection| connection.backend_name(),
-            |pool| pool.connect_options().database_url.scheme()
+            |own| dialect_named(own.backend_name()),
+            |pool| dialect_named(pool.connect_options().database_url.scheme())
         );
     };
-    (sea_orm::Postgres) => {
+    (sea_orm) => {
         $crate::driver!(@scope {
-            use ::sea_orm::{
-                ConnectionTrait, DatabaseConnection, DatabaseExecutor, DatabaseTransaction, DbBackend, Statement,
-            };
+            use ::sea_orm::{ConnectionTrait, DatabaseConnection, DbBackend, DbErr, FromQueryResult, QueryResult};
+
+            // The connection's own methods for raw statements differ between SeaORM 1 and 2.
+            struct Line(String);
+
+            impl FromQueryResult for Line {
+                fn from_query_result(row: &QueryResult, _: &str) -> Result<Self, DbErr> {
+                    row.try_get_by_index(0).map(Self)
+                }
+            }
 
             async fn texts(
                 connection: &impl ConnectionTrait,
                 sql: &'static str,
                 parameter: String,
             ) -> Result<Vec<String>, $crate::BoxError> {
-                let rows = connection
-                    .query_all_raw(Statement::from_sql_and_values(DbBackend::Postgres, sql, [parameter.into()]))
-                    .await?;
-                rows.iter().map(|row| Ok(row.try_get_by_index(0)?)).collect()
+                let backend = connection.get_database_backend();
+                if backend == DbBackend::MySql {
+                    return Result::Err("dtq cannot use MySQL: enqueue the task after the commit instead".into());
+                }
+                let statement = ::sea_orm::Statement::from_sql_and_values(backend, sql, [parameter.into()]);
+                Ok(Line::find_by_statement(statement).all(connection).await?.into_iter().map(|line| line.0).collect())
             }
 
-            $crate::driver!(@transaction &DatabaseTransaction, texts, |_own| "postgres", /* is_open */ true);
-            $crate::driver!(@transaction &DatabaseConnection, texts, |_own| "postgres", /* is_open */ false);
-            $crate::driver!(
-                @transaction &DatabaseExecutor<'_>, texts, |_own| "postgres",
-                !::std::matches!(_own, DatabaseExecutor::Connection(_))
-            );
-
-            impl Database<Driver> for DatabaseConnection {
-                fn dialect(&self) -> Dialect {
-                    Dialect::Postgres
-                }
-
-                fn query(&self, sql: &'static str, parameter: String) -> DatabaseFuture<'_, Vec<String>> {
-                    Box::pin(texts(self, sql, parameter))
-                }
+            fn dialect(connection: &impl ConnectionTrait) -> Dialect {
+                if connection.get_database_backend() == DbBackend::Sqlite { Dialect::Sqlite } else { Dialect::Postgres }
             }
+
+            $crate::driver!(@transaction &::sea_orm::DatabaseTransaction, |own| dialect(*own), /* is_open */ true);
+            $crate::driver!(@transaction &DatabaseConnection, |own| dialect(*own), /* is_open */ false);
+            $crate::driver!(@pool DatabaseConnection, dialect, |pool, sql, text| Box::pin(texts(pool, sql, text)));
+
+            // Only SeaORM 2 has this type, and there the glob import hides the stand-in.
+            #[allow(dead_code)]
+            pub enum DatabaseExecutor<'a> {
+                Connection(&'a ()),
+            }
+            const _: () = {
+                use ::sea_orm::*;
+
+                $crate::driver!(
+                    @transaction &DatabaseExecutor<'_>,
+                    |own| dialect(*own), !::std::matches!(own, DatabaseExecutor::Connection(_)),
+                    where for<'a> DatabaseExecutor<'a>: ConnectionTrait
+                );
+            };
         });
     };
     (tokio_postgres) => {
@@ -169,54 +186,19 @@ macro_rules! driver {
             $crate::driver!(@tokio_postgres ::deadpool_postgres::Transaction<'_>, /* is_open */ true);
             $crate::driver!(@tokio_postgres ::deadpool_postgres::Client, /* is_open */ false);
 
-            impl Database<Driver> for ::deadpool_postgres::Pool {
-                fn dialect(&self) -> Dialect {
-                    Dialect::Postgres
-                }
-
-                fn query(&self, sql: &'static str, parameter: String) -> DatabaseFuture<'_, Vec<String>> {
-                    Box::pin(async move { Transaction::<Driver>::query(&mut &self.get().await?, sql, parameter).await })
-                }
-            }
+            $crate::driver!(@pool ::deadpool_postgres::Pool, |_| Dialect::Postgres, |pool, sql, text| {
+                Box::pin(async move { Transaction::<Driver>::query(&mut &pool.get().await?, sql, text).await })
+            });
         });
     };
     (diesel::Postgres) => {
-        $crate::driver!(@scope {
-            use ::diesel::connection::{AnsiTransactionManager, TransactionManager};
-            use ::diesel::r2d2::{ConnectionManager, Pool, PooledConnection};
-            use ::diesel::sql_types::Text;
-            use ::diesel::{PgConnection, RunQueryDsl};
-            use $crate::database::BlockingTransaction;
-
-            fn texts(
-                connection: &mut PgConnection,
-                sql: &'static str,
-                parameter: String,
-            ) -> Result<Vec<String>, $crate::BoxError> {
-                let lines = ::diesel::sql_query(sql).bind::<Text, _>(parameter).load::<Line>(connection)?;
-                Ok(lines.into_iter().map(|line| line.0).collect())
-            }
-
-            $crate::driver!(@diesel_is_open PgConnection);
-            $crate::driver!(@diesel_transaction PgConnection);
-            $crate::driver!(@diesel_transaction PooledConnection<ConnectionManager<PgConnection>>);
-            $crate::driver!(@diesel_line);
-
-            impl Database<Driver> for Pool<ConnectionManager<PgConnection>> {
-                fn dialect(&self) -> Dialect {
-                    Dialect::Postgres
-                }
-
-                fn query(&self, sql: &'static str, parameter: String) -> DatabaseFuture<'_, Vec<String>> {
-                    let pool = self.clone();
-                    $crate::__private::unblock(move || texts(&mut *pool.get()?, sql, parameter))
-                }
-            }
-        });
+        $crate::driver!(@diesel Postgres, ::diesel::PgConnection, ::diesel::pg::Pg);
+    };
+    (diesel::Sqlite) => {
+        $crate::driver!(@diesel Sqlite, ::diesel::SqliteConnection, ::diesel::sqlite::Sqlite);
     };
     (diesel_async::$pool:ident) => {
         $crate::driver!(@scope {
-            use ::diesel::sql_types::Text;
             use ::diesel_async::pooled_connection::$pool::Pool;
             use ::diesel_async::{AnsiTransactionManager, AsyncPgConnection, TransactionManager};
 
@@ -230,109 +212,114 @@ macro_rules! driver {
                 Ok(lines.into_iter().map(|line| line.0).collect())
             }
 
-            $crate::driver!(@diesel_is_open AsyncPgConnection);
-            $crate::driver!(@transaction &mut AsyncPgConnection, texts, |_own| "postgres", is_open(_own));
+            $crate::driver!(@diesel_helpers AsyncPgConnection, ::diesel::pg::Pg);
+            $crate::driver!(@transaction &mut AsyncPgConnection, |own| Dialect::Postgres, is_open(own));
             $crate::driver!(
-                @transaction &mut $crate::driver!(@diesel_async_connection $pool),
-                texts, |_own| "postgres", is_open(_own)
+                @transaction &mut $crate::driver!(@diesel_async_connection $pool), |own| Dialect::Postgres, is_open(own)
             );
-            $crate::driver!(@diesel_line);
+            $crate::driver!(@pool Pool<AsyncPgConnection>, |_| Dialect::Postgres, |pool, sql, text| {
+                Box::pin(async move { texts(&mut *pool.get().await?, sql, text).await })
+            });
+        });
+    };
+    (rusqlite) => {
+        $crate::driver!(@scope {
+            use ::rusqlite::Connection;
+            use ::std::sync::{Arc, Mutex, PoisonError};
 
-            impl Database<Driver> for Pool<AsyncPgConnection> {
-                fn dialect(&self) -> Dialect {
-                    Dialect::Postgres
-                }
-
-                fn query(&self, sql: &'static str, parameter: String) -> DatabaseFuture<'_, Vec<String>> {
-                    Box::pin(async move { texts(&mut *self.get().await?, sql, parameter).await })
-                }
+            fn texts(connection: &Connection, sql: &str, parameter: String) -> Result<Vec<String>, $crate::BoxError> {
+                Ok(connection.prepare(sql)?.query_map([parameter], |row| row.get(0))?.collect::<Result<_, _>>()?)
             }
+
+            fn is_open(connection: &Connection) -> bool {
+                !connection.is_autocommit()
+            }
+
+            $crate::driver!(@blocking Sqlite, &Connection, &::rusqlite::Transaction<'_>, &::rusqlite::Savepoint<'_>);
+            $crate::driver!(@pool Arc<Mutex<Connection>>, |_| Dialect::Sqlite, |shared, sql, text| {
+                let shared = Arc::clone(shared);
+                $crate::__private::unblock(move || {
+                    let connection = shared.lock().unwrap_or_else(PoisonError::into_inner);
+                    // The relay would deliver rows that may still be rolled back.
+                    if is_open(&connection) {
+                        return Result::Err("the connection is in a transaction: give the relay its own".into());
+                    }
+                    texts(&connection, sql, text)
+                })
+            });
         });
     };
 
     // The rules that start with `@` are internal. Each driver defines a `texts` function, which runs a statement and
     // returns its only column, and implements the traits with it.
+    (@diesel $dialect:ident, $connection:ty, $backend:ty) => {
+        $crate::driver!(@scope {
+            use ::diesel::connection::{AnsiTransactionManager, TransactionManager};
+            use ::diesel::r2d2::{ConnectionManager, Pool, PooledConnection};
+
+            type Manager = ConnectionManager<$connection>;
+
+            fn texts(connection: &mut $connection, sql: &str, text: String) -> Result<Vec<String>, $crate::BoxError> {
+                let query = ::diesel::sql_query(sql).bind::<Text, _>(text);
+                Ok(::diesel::RunQueryDsl::load::<Line>(query, connection)?.into_iter().map(|line| line.0).collect())
+            }
+
+            $crate::driver!(@diesel_helpers $connection, $backend);
+            $crate::driver!(@blocking $dialect, &mut $connection, &mut PooledConnection<Manager>);
+            $crate::driver!(@pool Pool<Manager>, |_| Dialect::$dialect, |pool, sql, text| {
+                let pool = pool.clone();
+                $crate::__private::unblock(move || texts(&mut *pool.get()?, sql, text))
+            });
+        });
+    };
     (@diesel_async_connection deadpool) => { ::diesel_async::pooled_connection::deadpool::Object<AsyncPgConnection> };
     (@diesel_async_connection bb8) => {
         ::diesel_async::pooled_connection::bb8::PooledConnection<'_, AsyncPgConnection>
     };
-    (@diesel_is_open $connection:ty) => {
+    (@diesel_helpers $connection:ty, $backend:ty) => {
+        use ::diesel::sql_types::Text;
+
         fn is_open(connection: &mut $connection) -> bool {
             AnsiTransactionManager::transaction_manager_status_mut(connection)
                 .transaction_depth()
                 .is_ok_and(|depth| depth.is_some())
         }
-    };
-    (@diesel_transaction $connection:ty) => {
-        impl BlockingTransaction<Driver> for &mut $connection {
-            fn dialect(&self) -> Dialect {
-                Dialect::Postgres
-            }
 
-            fn is_open(&mut self) -> bool {
-                is_open(self)
-            }
-
-            fn query(&mut self, sql: &'static str, parameter: String) -> Result<Vec<String>, $crate::BoxError> {
-                texts(self, sql, parameter)
-            }
-        }
-    };
-    (@diesel_line) => {
         struct Line(String);
 
-        impl ::diesel::QueryableByName<::diesel::pg::Pg> for Line {
-            fn build<'a>(
-                row: &impl ::diesel::row::NamedRow<'a, ::diesel::pg::Pg>,
-            ) -> ::diesel::deserialize::Result<Self> {
+        impl ::diesel::QueryableByName<$backend> for Line {
+            fn build<'a>(row: &impl ::diesel::row::NamedRow<'a, $backend>) -> ::diesel::deserialize::Result<Self> {
                 let field = ::diesel::row::Row::get(row, 0_usize).ok_or("a row has no column")?;
-                let text = ::diesel::deserialize::FromSql::<Text, ::diesel::pg::Pg>::from_nullable_sql;
+                let text = ::diesel::deserialize::FromSql::<Text, $backend>::from_nullable_sql;
                 text(::diesel::row::Field::value(&field)).map(Self)
             }
         }
     };
-    // The closures return the name of the database.
-    (
-        @sqlx $database:ident,
-        $connection_type:ident,
-        |$connection:ident| $of_connection:expr,
-        |$pool:ident| $of_pool:expr
-    ) => {
+    (@sqlx $database:ident, $connection:ident, |$own:ident| $dialect:expr, $of_pool:expr) => {
         $crate::driver!(@scope {
+            use ::sqlx::pool::PoolConnection;
+            use $crate::__private::dialect_named;
+
             async fn texts(
-                connection: &mut ::sqlx::$connection_type,
+                connection: &mut ::sqlx::$connection,
                 sql: &'static str,
                 parameter: String,
             ) -> Result<Vec<String>, $crate::BoxError> {
                 Ok(::sqlx::query_scalar(sql).bind(parameter).fetch_all(connection).await?)
             }
 
-            fn is_open(connection: &::sqlx::$connection_type) -> bool {
+            fn is_open(connection: &::sqlx::$connection) -> bool {
                 ::sqlx::Connection::is_in_transaction(connection)
             }
 
+            $crate::driver!(@transaction &mut ::sqlx::$connection, |$own| $dialect, is_open($own));
             $crate::driver!(
-                @transaction &mut ::sqlx::$connection_type, texts, |$connection| $of_connection, is_open($connection)
+                @transaction &mut ::sqlx::Transaction<'_, ::sqlx::$database>, |$own| $dialect, is_open($own)
             );
-            $crate::driver!(
-                @transaction &mut ::sqlx::Transaction<'_, ::sqlx::$database>,
-                texts, |$connection| $of_connection, is_open($connection)
-            );
-            $crate::driver!(
-                @transaction &mut ::sqlx::pool::PoolConnection<::sqlx::$database>,
-                texts, |$connection| $of_connection, is_open($connection)
-            );
-
-            impl Database<Driver> for ::sqlx::Pool<::sqlx::$database> {
-                fn dialect(&self) -> Dialect {
-                    let $pool = self;
-                    $crate::__private::dialect_named($of_pool)
-                }
-
-                fn query(&self, sql: &'static str, parameter: String) -> DatabaseFuture<'_, Vec<String>> {
-                    Box::pin(async move { Ok(::sqlx::query_scalar(sql).bind(parameter).fetch_all(self).await?) })
-                }
-            }
+            $crate::driver!(@transaction &mut PoolConnection<::sqlx::$database>, |$own| $dialect, is_open($own));
+            $crate::driver!(@pool ::sqlx::Pool<::sqlx::$database>, $of_pool, |pool, sql, text| {
+                Box::pin(async move { Ok(::sqlx::query_scalar(sql).bind(text).fetch_all(pool).await?) })
+            });
         });
     };
     // Typed statements need no preparation, so they work behind any connection pooler.
@@ -347,16 +334,16 @@ macro_rules! driver {
                 rows.iter().map(|row| Ok(row.try_get(0)?)).collect()
             }
 
-            $crate::driver!(@transaction &$connection, texts, |_own| "postgres", $is_open);
+            $crate::driver!(@transaction &$connection, |own| Dialect::Postgres, $is_open);
         };
     };
-    // Implements `Transaction`. `$database` is the database's name, and `$is_open` is true inside a transaction.
-    // Both expressions can refer to the connection as `$own`.
-    (@transaction $connection:ty, $query:ident, |$own:ident| $database:expr, $is_open:expr) => {
-        impl Transaction<Driver> for $connection {
+    // Implements `Transaction`. Both expressions can refer to the connection as `$own`.
+    (@transaction $connection:ty, |$own:ident| $dialect:expr, $is_open:expr $(, where $($bound:tt)*)?) => {
+        #[allow(unused_variables)]
+        impl $crate::database::Transaction<Driver> for $connection $(where $($bound)*)? {
             fn dialect(&self) -> Dialect {
                 let $own = self;
-                $crate::__private::dialect_named($database)
+                $dialect
             }
 
             fn is_open(&mut self) -> bool {
@@ -365,7 +352,35 @@ macro_rules! driver {
             }
 
             fn query(&mut self, sql: &'static str, parameter: String) -> DatabaseFuture<'_, Vec<String>> {
-                Box::pin($query(*self, sql, parameter))
+                Box::pin(texts(*self, sql, parameter))
+            }
+        }
+    };
+    (@blocking $dialect:ident, $($connection:ty),*) => {$(
+        impl $crate::database::BlockingTransaction<Driver> for $connection {
+            fn dialect(&self) -> Dialect {
+                Dialect::$dialect
+            }
+
+            fn is_open(&mut self) -> bool {
+                is_open(self)
+            }
+
+            fn query(&mut self, sql: &'static str, parameter: String) -> Result<Vec<String>, $crate::BoxError> {
+                texts(self, sql, parameter)
+            }
+        }
+    )*};
+    (@pool $pool:ty, $dialect:expr, |$own:ident, $sql:ident, $parameter:ident| $query:expr) => {
+        impl $crate::database::Database<Driver> for $pool {
+            fn dialect(&self) -> Dialect {
+                let dialect: fn(&Self) -> Dialect = $dialect;
+                dialect(self)
+            }
+
+            fn query(&self, $sql: &'static str, $parameter: String) -> DatabaseFuture<'_, Vec<String>> {
+                let $own = self;
+                $query
             }
         }
     };
@@ -374,7 +389,7 @@ macro_rules! driver {
         #[allow(unused_imports, unused_qualifications, unreachable_pub, missing_docs, missing_debug_implementations)]
         const _: () = {
             use ::std::prelude::rust_2021::{Box, Ok, Result, String, Vec};
-            use $crate::database::{Database, DatabaseFuture, Dialect, Transaction};
+            use $crate::database::{DatabaseFuture, Dialect, Transaction};
 
             pub struct Driver;
 
@@ -383,9 +398,9 @@ macro_rules! driver {
     };
     ($($other:tt)*) => {
         ::std::compile_error!(
-            "dtq has no driver with this name: choose `sqlx::Postgres`, `sqlx::Sqlite`, `sqlx::Any`, \
-             `sea_orm::Postgres`, `tokio_postgres`, `deadpool_postgres`, `diesel::Postgres`, `diesel_async::deadpool` \
-             or `diesel_async::bb8`, or implement the traits in `dtq::database` yourself"
+            "dtq has no driver with this name: choose `sqlx::Postgres`, `sqlx::Sqlite`, `sqlx::Any`, `sea_orm`, \
+             `tokio_postgres`, `deadpool_postgres`, `diesel::Postgres`, `diesel::Sqlite`, `diesel_async::deadpool`, \
+             `diesel_async::bb8` or `rusqlite`, or implement the traits in `dtq::database` yourself"
         );
     };
 }

@@ -1,4 +1,5 @@
 //! What the programs of all drivers share.
+#![allow(dead_code, reason = "a program may have only some of the drivers")]
 
 use std::time::Duration;
 
@@ -18,6 +19,10 @@ pub async fn note(#[state] notes: &UnboundedSender<String>, text: String) {
 
 pub fn variable(name: &str) -> String {
     std::env::var(name).unwrap()
+}
+
+pub fn sqlite_path() -> String {
+    variable("SQLITE").trim_start_matches("sqlite://").split('?').next().unwrap().to_owned()
 }
 
 /// Runs a worker with a relay, and prints the text of the first task that runs. That shows a row that was not rolled

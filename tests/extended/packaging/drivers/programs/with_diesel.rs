@@ -1,26 +1,36 @@
 use diesel::r2d2::{ConnectionManager, Pool};
-use diesel::{Connection, PgConnection};
+use diesel::{Connection, PgConnection, SqliteConnection};
 use dtq::outbox::{InboxKey, first_time_blocking};
 
-use crate::common::{KEEP, Result, later, note, print_first_note, run_in_own_database, variable};
+use crate::common::{KEEP, Result, later, note, print_first_note, run_in_own_database, sqlite_path, variable};
 
 dtq::driver!(diesel::Postgres);
+dtq::driver!(diesel::Sqlite);
 
-fn produce(pool: &Pool<ConnectionManager<PgConnection>>) -> Result {
-    let rolled_back: Result = PgConnection::establish(&variable("POSTGRES"))?.transaction(|conn| {
-        note::enqueue("rolled back".into()).via_outbox_blocking(conn)?;
-        Err("on purpose".into())
-    });
-    assert_eq!(rolled_back.unwrap_err().to_string(), "on purpose");
+macro_rules! run {
+    ($connection:ty, $url:expr, $name:literal) => {
+        let pool = Pool::new(ConnectionManager::<$connection>::new($url))?;
+        let for_relay = pool.clone();
+        let produce = move || -> Result {
+            let rolled_back: Result = <$connection>::establish(&$url)?.transaction(|conn| {
+                note::enqueue("rolled back".into()).via_outbox_blocking(conn)?;
+                Err("on purpose".into())
+            });
+            assert_eq!(rolled_back.unwrap_err().to_string(), "on purpose");
 
-    let error = first_time_blocking(&mut pool.get()?, InboxKey::shared("diesel"), KEEP).unwrap_err();
-    assert!(error.to_string().contains("not in a transaction"), "{error}");
+            let error = first_time_blocking(&mut pool.get()?, InboxKey::shared($name), KEEP).unwrap_err();
+            assert!(error.to_string().contains("not in a transaction"), "{error}");
 
-    pool.get()?.transaction(|conn| {
-        assert!(first_time_blocking(&mut *conn, InboxKey::shared("diesel"), KEEP)?);
-        assert!(!first_time_blocking(&mut *conn, InboxKey::shared("diesel"), KEEP)?);
-        Ok(note::enqueue("diesel".into()).via_outbox_blocking(&mut *conn)?)
-    })
+            pool.get()?.transaction(|conn| {
+                assert!(first_time_blocking(&mut *conn, InboxKey::shared($name), KEEP)?);
+                assert!(!first_time_blocking(&mut *conn, InboxKey::shared($name), KEEP)?);
+                Ok(note::enqueue($name.into()).via_outbox_blocking(&mut *conn)?)
+            })
+        };
+        // Outside of any runtime.
+        std::thread::spawn(produce).join().unwrap()?;
+        print_first_note(for_relay).await?;
+    };
 }
 
 #[dtq::task]
@@ -38,9 +48,7 @@ pub async fn in_transaction() -> Result {
 }
 
 pub async fn via_outbox() -> Result {
-    let pool = Pool::new(ConnectionManager::new(variable("POSTGRES")))?;
-    let for_relay = pool.clone();
-    // Outside of any runtime.
-    std::thread::spawn(move || produce(&pool)).join().unwrap()?;
-    print_first_note(for_relay).await
+    run!(PgConnection, variable("POSTGRES"), "diesel::Postgres");
+    run!(SqliteConnection, sqlite_path(), "diesel::Sqlite");
+    Ok(())
 }

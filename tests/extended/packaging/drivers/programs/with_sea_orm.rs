@@ -3,17 +3,20 @@ use sea_orm::{Database, DatabaseConnection, TransactionTrait};
 
 use crate::common::{KEEP, Result, later, note, print_first_note, run_in_own_database, variable};
 
-dtq::driver!(sea_orm::Postgres);
+dtq::driver!(sea_orm);
 
-async fn produce(db: DatabaseConnection) -> Result {
+async fn produce(db: DatabaseConnection, name: &str) -> Result {
+    let error = note::enqueue("no transaction".into()).via_outbox(&db).await.unwrap_err();
+    assert!(error.to_string().contains("not in a transaction"), "{error}");
+
     let tx = db.begin().await?;
     note::enqueue("rolled back".into()).via_outbox(&tx).await?;
     tx.rollback().await?;
 
     let tx = db.begin().await?;
-    assert!(first_time(&tx, InboxKey::shared("sea_orm"), KEEP).await?);
-    assert!(!first_time(&tx, InboxKey::shared("sea_orm"), KEEP).await?);
-    note::enqueue("sea_orm".into()).via_outbox(&tx).await?;
+    assert!(first_time(&tx, InboxKey::shared(name), KEEP).await?);
+    assert!(!first_time(&tx, InboxKey::shared(name), KEEP).await?);
+    note::enqueue(name.into()).via_outbox(&tx).await?;
     Ok(tx.commit().await?)
 }
 
@@ -33,7 +36,10 @@ pub async fn in_transaction() -> Result {
 }
 
 pub async fn via_outbox() -> Result {
-    let db = Database::connect(variable("POSTGRES")).await?;
-    tokio::spawn(produce(db.clone())).await??;
-    print_first_note(db).await
+    for (url, name) in [("POSTGRES", "sea_orm on Postgres"), ("SQLITE", "sea_orm on SQLite")] {
+        let db = Database::connect(variable(url)).await?;
+        tokio::spawn(produce(db.clone(), name)).await??;
+        print_first_note(db).await?;
+    }
+    Ok(())
 }
