@@ -14,7 +14,7 @@ pub use dtq_runtime::exports::*;
 pub use dtq_runtime::outbox;
 #[cfg(feature = "sqlite")]
 pub use dtq_runtime::testing;
-pub use dtq_runtime::{allow_nondeterminism, database, driver, select};
+pub use dtq_runtime::{allow_nondeterminism, database, driver, opentelemetry, select};
 
 /// Items that generated code refers to. They are not public API and may change in any release.
 #[doc(hidden)]

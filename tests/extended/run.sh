@@ -54,12 +54,12 @@ api() (
 # Each feature is in two sets that have no other feature in common, so code that needs another feature without enabling it
 # fails in one of them. For `subscribers`, the second set is the default features, which `cargo test` builds.
 FEATURE_SETS=(
-    cli,otel,linkme,outbox
+    cli,linkme,outbox
     cli,sqlite,time-zones
     web,encryption,failpoints
     web,tls,anyhow,task-log
     tls,encryption,time-zones
-    simulation,otel,anyhow,outbox
+    simulation,anyhow,outbox
     subscribers,linkme,failpoints
     simulation,redis,test-util
     sqlite
@@ -288,7 +288,7 @@ windows() (
     export CARGO_TARGET_X86_64_PC_WINDOWS_MSVC_RUSTFLAGS="--sysroot $installed/windows-std"
     export LIBSQLITE3_SYS_USE_PKG_CONFIG=1 SQLITE3_LIB_DIR=/nonexistent
     step "lints for Windows"
-    cargo clippy --locked --quiet --target x86_64-pc-windows-msvc -p dtq --features web,otel,encryption,anyhow -- -D warnings
+    cargo clippy --locked --quiet --target x86_64-pc-windows-msvc -p dtq --features web,encryption,anyhow -- -D warnings
 )
 
 [ $# -gt 0 ] || set -- "${PARTS[@]}"

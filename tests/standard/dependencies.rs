@@ -47,14 +47,12 @@ fn subscribers_are_a_default_feature_that_no_other_one_enables() {
     let has_subscribers =
         |arguments: &str| tree(&format!("-p dtq -e no-dev --format {{f}} {arguments}")).contains("subscribers");
     assert!(has_subscribers("--depth 0"));
-    assert!(!has_subscribers(
-        "--no-default-features --features sqlite,redis,tls,cli,web,otel,time-zones,anyhow,linkme"
-    ));
+    assert!(!has_subscribers("--no-default-features --features sqlite,redis,tls,cli,web,time-zones,anyhow,linkme"));
 }
 
 #[test]
 fn a_program_without_the_http_api_compiles_no_http() {
-    assert_needs_none("-p dtq -e no-dev", &["axum", "hyper", "opentelemetry", "utoipa"]);
+    assert_needs_none("-p dtq -e no-dev", &["axum", "hyper", "utoipa"]);
 }
 
 /// Cargo unifies the features of all default members, so a feature that the basic tier enables also slows the

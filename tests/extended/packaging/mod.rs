@@ -4,6 +4,7 @@ mod actix;
 mod drivers;
 mod error_reports;
 mod sqlite_versions;
+mod telemetry;
 
 use std::fs;
 use std::path::{Path, PathBuf};

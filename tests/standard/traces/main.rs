@@ -1,4 +1,4 @@
-//! The spans that a program with the `otel` feature exports, and the events that reach the logs of tasks.
+//! The spans that a program with `opentelemetry!` exports, and the events that reach the logs of tasks.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod task_log;
@@ -14,6 +14,8 @@ use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{SdkTracerProvider, SpanData, SpanExporter};
 use tracing::{Instrument, Level};
 use tracing_subscriber::prelude::*;
+
+dtq::opentelemetry!();
 
 #[derive(Debug, Clone, Default)]
 struct Exported(Arc<Mutex<Vec<SpanData>>>);

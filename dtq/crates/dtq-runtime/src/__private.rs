@@ -17,6 +17,9 @@ pub use crate::client::{Call, CallMany, KeyLookup, lookup_of_call};
 pub use crate::context::Context;
 pub use crate::context::shared_state::StateType;
 pub use crate::database::drivers::{dialect_named, unblock};
+#[cfg(feature = "linkme")]
+pub use crate::environment::traces::TELEMETRIES;
+pub use crate::environment::traces::Telemetry;
 pub use crate::handler::batch::{each, only};
 pub use crate::register;
 pub use crate::registry::Registration;

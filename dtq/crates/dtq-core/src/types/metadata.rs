@@ -41,7 +41,7 @@ impl Metadata {
     /// The maximum length of a value in bytes.
     pub const MAX_VALUE_LEN: usize = 256;
 
-    /// The key of the span that enqueued the task, in the format of W3C Trace Context. The `otel` feature sets it.
+    /// The key of the span that enqueued the task, in the format of W3C Trace Context. `opentelemetry!` sets it.
     pub const TRACEPARENT: &'static str = "traceparent";
 
     /// Creates metadata without pairs.

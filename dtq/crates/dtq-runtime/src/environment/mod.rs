@@ -4,7 +4,6 @@
 pub mod config_file;
 pub mod connect;
 pub mod signals;
-#[cfg_attr(not(feature = "otel"), path = "no_traces.rs")]
 pub(crate) mod traces;
 pub(crate) mod worker_config;
 #[cfg(feature = "cli")]

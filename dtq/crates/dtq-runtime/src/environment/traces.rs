@@ -1,15 +1,87 @@
 //! OpenTelemetry: links the span of an attempt to the span that enqueued its task.
 
+use std::borrow::Cow;
+use std::sync::Arc;
+
 use dtq_core::types::{Delivery, Failure, Metadata};
-use opentelemetry::Context;
-use opentelemetry::trace::{SpanContext, SpanId, Status, TraceContextExt, TraceFlags, TraceId, TraceState};
 use tracing::Span;
-use tracing_opentelemetry::OpenTelemetrySpanExt;
+
+/// The trace id, the span id and the trace flags of a span.
+type SpanIds = ([u8; 16], [u8; 8], u8);
+
+/// The calls into the application's version of OpenTelemetry. [`opentelemetry!`](crate::opentelemetry) generates them.
+#[derive(Debug)]
+pub struct Telemetry {
+    /// Returns the ids of a span, or those in OpenTelemetry's own current context. They are zero if there are none.
+    pub ids: fn(Option<&Span>) -> SpanIds,
+    /// Sets the parent of a span to a context that holds nothing but this value.
+    pub detach: fn(&Span, Arc<()>),
+    /// Sets an attribute that is text.
+    pub set_text: fn(&Span, &'static str, Cow<'static, str>),
+    /// Sets an attribute that is a number.
+    pub set_number: fn(&Span, &'static str, i64),
+    /// Sets the status to an error with this message.
+    pub set_error: fn(&Span, String),
+    /// Adds a link to a remote span.
+    pub add_link: fn(&Span, SpanIds),
+}
+
+#[cfg(not(feature = "linkme"))]
+inventory::collect!(Telemetry);
+
+/// The glue from each call of `opentelemetry!` in the program.
+#[cfg(feature = "linkme")]
+#[linkme::distributed_slice]
+pub static TELEMETRIES: [Telemetry];
+
+fn telemetry() -> Option<&'static Telemetry> {
+    #[cfg(not(feature = "linkme"))]
+    return inventory::iter::<Telemetry>().next();
+    #[cfg(feature = "linkme")]
+    TELEMETRIES.first()
+}
+
+/// Links the span of each attempt to the span that enqueued its task, with your version of OpenTelemetry.
+///
+/// Write `dtq::opentelemetry!();` once in each program that enqueues or runs tasks, outside of any function, and add
+/// the layer of `tracing-opentelemetry` to your subscriber. Your crate must depend on `opentelemetry` 0.29 to 0.33 and
+/// on the matching `tracing-opentelemetry`, 0.30 to 0.34, and must not rename them.
+#[macro_export]
+macro_rules! opentelemetry {
+    () => {
+        const _: () = {
+            use ::opentelemetry::Context;
+            use ::opentelemetry::trace::{
+                SpanContext, SpanId, Status, TraceContextExt, TraceFlags, TraceId, TraceState,
+            };
+            use ::tracing_opentelemetry::OpenTelemetrySpanExt;
+
+            const TELEMETRY: $crate::__private::Telemetry = $crate::__private::Telemetry {
+                ids: |span| {
+                    let context = span.map_or_else(Context::current, OpenTelemetrySpanExt::context);
+                    let span = context.span();
+                    let ids = span.span_context();
+                    (ids.trace_id().to_bytes(), ids.span_id().to_bytes(), ids.trace_flags().to_u8())
+                },
+                detach: |span, value| _ = span.set_parent(Context::new().with_value(value)),
+                set_text: |span, key, text| span.set_attribute(key, text),
+                set_number: |span, key, number| span.set_attribute(key, number),
+                set_error: |span, message| span.set_status(Status::error(message)),
+                add_link: |span, (trace, id, flags)| {
+                    let (trace, id) = (TraceId::from_bytes(trace), SpanId::from_bytes(id));
+                    span.add_link(SpanContext::new(trace, id, TraceFlags::new(flags), true, TraceState::NONE));
+                },
+            };
+    $crate::__private::register!(TELEMETRIES: Telemetry = TELEMETRY);
+        };
+    };
+}
 
 /// Sets the trace context in the metadata to the current span, if there is one.
 pub(crate) fn add_current_span(metadata: &mut Metadata) {
+    let Some(otel) = telemetry() else { return };
     // A program may use the API of OpenTelemetry without `tracing`.
-    if let Some(caller) = traceparent(&Span::current().context()).or_else(|| Context::map_current(traceparent)) {
+    if let Some(caller) = traceparent((otel.ids)(Some(&Span::current()))).or_else(|| traceparent((otel.ids)(None))) {
         metadata.insert(Metadata::TRACEPARENT, caller);
     }
 }
@@ -17,55 +89,50 @@ pub(crate) fn add_current_span(metadata: &mut Metadata) {
 /// Makes the new span of an attempt the root of a trace, with the attributes of the messaging conventions. Does nothing
 /// if the program exports no spans.
 pub(crate) fn attempt_begins(span: &Span, task: &'static str, delivery: &Delivery) {
-    if span.set_parent(Context::new()).is_err() {
+    let Some(otel) = telemetry() else { return };
+    // Only a layer that exports the span keeps its parent. Before version 0.32, `set_parent` does not report that.
+    let in_parent = Arc::new(());
+    (otel.detach)(span, Arc::clone(&in_parent));
+    if Arc::strong_count(&in_parent) == 1 {
         return;
     }
 
     let id = &delivery.lease.task_id;
     span.record("otel.name", format!("process {}", id.queue()));
     span.record("otel.kind", "consumer");
-    span.set_attribute("messaging.system", "dtq");
-    span.set_attribute("messaging.operation.name", "process");
-    span.set_attribute("messaging.operation.type", "process");
-    span.set_attribute("messaging.destination.name", id.queue().to_string());
-    span.set_attribute("messaging.message.id", id.to_string());
-    span.set_attribute("dtq.task", task);
-    span.set_attribute("dtq.attempt", i64::from(delivery.lease.attempt));
+    (otel.set_text)(span, "messaging.system", "dtq".into());
+    (otel.set_text)(span, "messaging.operation.name", "process".into());
+    (otel.set_text)(span, "messaging.operation.type", "process".into());
+    (otel.set_text)(span, "messaging.destination.name", id.queue().to_string().into());
+    (otel.set_text)(span, "messaging.message.id", id.to_string().into());
+    (otel.set_text)(span, "dtq.task", task.into());
+    (otel.set_number)(span, "dtq.attempt", delivery.lease.attempt.into());
 
     if let Some(caller) = delivery.metadata.get(Metadata::TRACEPARENT).and_then(parse) {
-        span.add_link(caller);
+        (otel.add_link)(span, caller);
     }
 }
 
 /// Ends the span of an attempt.
 pub(crate) fn attempt_ended(span: Span, failure: Option<&Failure>) {
-    if let Some(failure) = failure {
-        span.set_attribute("error.type", failure.kind.as_str());
-        span.set_status(Status::error(failure.message.clone()));
+    if let Some(failure) = failure
+        && let Some(otel) = telemetry()
+    {
+        (otel.set_text)(&span, "error.type", failure.kind.as_str().into());
+        (otel.set_error)(&span, failure.message.clone());
     }
 }
 
-/// Formats the span of a context as in W3C Trace Context.
-fn traceparent(context: &Context) -> Option<String> {
-    let span = context.span();
-    let span_context = span.span_context();
-    if !span_context.is_valid() {
-        return None;
-    }
-    Some(format!(
-        "00-{}-{}-{:02x}",
-        span_context.trace_id(),
-        span_context.span_id(),
-        span_context.trace_flags().to_u8()
-    ))
+/// Formats valid ids as in W3C Trace Context.
+fn traceparent((trace, span, flags): SpanIds) -> Option<String> {
+    let (trace, span) = (u128::from_be_bytes(trace), u64::from_be_bytes(span));
+    (trace != 0 && span != 0).then(|| format!("00-{trace:032x}-{span:016x}-{flags:02x}"))
 }
 
-fn parse(traceparent: &str) -> Option<SpanContext> {
+fn parse(traceparent: &str) -> Option<SpanIds> {
     // The format is `VERSION-TRACE-SPAN-FLAGS`.
     let mut parts = traceparent.split('-').skip(1);
-    let trace = TraceId::from_hex(parts.next()?).ok()?;
-    let span = SpanId::from_hex(parts.next()?).ok()?;
-    let flags = TraceFlags::new(u8::from_str_radix(parts.next()?, 16).ok()?);
-    let is_remote = true;
-    Some(SpanContext::new(trace, span, flags, is_remote, TraceState::NONE))
+    let trace = u128::from_str_radix(parts.next()?, 16).ok()?;
+    let span = u64::from_str_radix(parts.next()?, 16).ok()?;
+    Some((trace.to_be_bytes(), span.to_be_bytes(), u8::from_str_radix(parts.next()?, 16).ok()?))
 }

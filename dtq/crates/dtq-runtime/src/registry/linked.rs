@@ -59,7 +59,7 @@ pub(crate) fn definitions() -> impl Iterator<Item = TaskDef> {
     tasks().map(|task| task.def).chain(declarations().map(|declared| declared.def))
 }
 
-/// Registers a task, a declaration, a queue, a configuration or a subscriber in its slice.
+/// Registers an item, such as a task or a queue, in its slice.
 #[cfg(not(feature = "linkme"))]
 #[doc(hidden)]
 #[macro_export]
@@ -75,7 +75,7 @@ macro_rules! register {
     };
 }
 
-/// Registers a task, a declaration, a queue, a configuration or a subscriber in its slice.
+/// Registers an item, such as a task or a queue, in its slice.
 #[cfg(feature = "linkme")]
 #[doc(hidden)]
 #[macro_export]
