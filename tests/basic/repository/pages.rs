@@ -73,7 +73,8 @@ fn every_rust_block_is_complete_and_compiled() {
             let page = path.display();
             assert!(!attributes.is_empty(), "{page}: name the language of this block:\n{code}");
             // `tests/extended/packaging` runs these, so that the workspace does not need their dependencies.
-            let is_packaged = ["fn report_to_sentry", "#[actix_web::main]"].iter().any(|mark| code.contains(mark));
+            let is_packaged =
+                ["fn report_to_sentry", "#[actix_web::main]", "use loco_rs"].iter().any(|mark| code.contains(mark));
             let is_compiled = !attributes.contains("ignore") || is_packaged;
             assert!(is_compiled, "{page}: this block is not compiled:\n{code}");
             let is_hidden = |line: &str| line.split_whitespace().next() == Some("#");

@@ -3,6 +3,7 @@
 mod actix;
 mod drivers;
 mod error_reports;
+mod loco;
 mod sqlite_versions;
 mod telemetry;
 
