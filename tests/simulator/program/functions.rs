@@ -248,8 +248,10 @@ impl Process {
     /// The middleware of each worker. It records which task belongs to which call, and how attempts end.
     pub(super) async fn observe(self, ctx: Context, next: Next) -> AttemptOutcome {
         let is_inline = ctx.task() == inline_step::DEF.name;
+        let is_workflow =
+            function_named(ctx.task()).is_some_and(|id| self.run.versions_of(id).any(Function::is_workflow));
         let slots = match self.own_slots.get(ctx.task_id().queue()) {
-            Some(own) => Some(own).filter(|_| !ctx.policy().workflow),
+            Some(own) => Some(own).filter(|_| !is_workflow),
             None => Some(&*self.free_slots).filter(|_| is_inline),
         };
         let slot = slots.map(Semaphore::try_acquire);
@@ -262,8 +264,6 @@ impl Process {
         let id = ctx.task_id();
         let label = identify(&mut self.run.ledger(), id, ctx.task(), next.arguments(), ctx.metadata());
         self.run.ledger().note_attempt(id);
-        let is_workflow =
-            function_named(ctx.task()).is_some_and(|id| self.run.versions_of(id).any(Function::is_workflow));
         if let (true, Some(label)) = (is_workflow, label) {
             self.run.ledger().run(&label);
         }
