@@ -84,6 +84,50 @@ async fn a_few_failing_ordered_groups_are_named_and_many_are_a_problem(w: &World
     dead_hosts_are_a_problem_only_if_they_are_many(w, ordered).await;
 }
 
+async fn failing_groups_stay_a_note_after_the_successes_have_expired(w: &World) {
+    w.heartbeat(info("w1"), ALIVE).await;
+    let fail_in = async |hosts: std::ops::Range<usize>| {
+        for host in hosts {
+            w.retry(&w.running(grouped(&format!("host-{host}"))).await, 9 * HOUR).await;
+        }
+    };
+    fail_in(0..6).await;
+    count_attempts(w, "default", 34, 6).await;
+    w.advance(2 * HOUR);
+    assert_calm(w).await;
+    fail_in(6..HOSTS).await;
+    assert_eq!(problems(w).await, ["charge is failing in default."]);
+}
+
+async fn an_outage_leaves_its_dead_letters_a_problem_beside_failing_groups(w: &World) {
+    w.heartbeat(info("w1"), ALIVE).await;
+    deliver(w, grouped, 6, 5 * MINUTE).await;
+    deliver(w, grouped, 6, Duration::ZERO).await;
+    for host in ["host-hg", "host-hh"] {
+        fail_many(w, 20, || grouped(host), "gone").await;
+    }
+    count_attempts(w, "default", 0, 40).await;
+    w.advance(MINUTE);
+    deliver(w, grouped, 6, Duration::ZERO).await;
+    assert_eq!(problems(w).await, ["40 dead letters are left in default."]);
+}
+
+async fn many_open_circuit_breakers_are_a_problem_at_once(w: &World) {
+    w.heartbeat(info("w1"), ALIVE).await;
+    let open_breakers = async |hosts: std::ops::Range<usize>| {
+        for host in hosts {
+            let failure = Failure::new(ErrorKind::RateLimited, "cannot connect");
+            let running = w.running(grouped(&format!("host-{host}"))).await;
+            w.settle(&running, Transition::RateLimited { delay: 15 * MINUTE, failure }).await;
+        }
+    };
+    deliver(w, grouped, 0, Duration::from_secs(1)).await;
+    open_breakers(0..6).await;
+    assert_calm(w).await;
+    open_breakers(6..HOSTS).await;
+    assert_eq!(problems(w).await, ["charge is failing in default."]);
+}
+
 async fn the_remedy_pauses_only_the_failing_groups(w: &World) {
     w.heartbeat(info("w1"), ALIVE).await;
     for pause in [MINUTE, Duration::ZERO] {
@@ -220,6 +264,9 @@ async fn a_queue_needs_no_worker_until_a_task_is_nearly_due(w: &World) {
 on_all_stores!(
     a_few_failing_groups_are_named_and_many_are_a_problem,
     a_few_failing_ordered_groups_are_named_and_many_are_a_problem,
+    failing_groups_stay_a_note_after_the_successes_have_expired,
+    an_outage_leaves_its_dead_letters_a_problem_beside_failing_groups,
+    many_open_circuit_breakers_are_a_problem_at_once,
     the_remedy_pauses_only_the_failing_groups,
     the_backlog_of_a_failing_group_is_no_problem,
     undone_sagas_are_no_problem_and_hide_none_that_owes_a_refund,

@@ -198,17 +198,22 @@ async fn a_failing_step_is_explained_in_a_busy_queue(w: &World) {
     assert_eq!(open(w, "/failures").await.press("Requeue 6", &[]).await.headline(), "6 requeued.");
 }
 
-async fn failed_steps_that_their_workflows_handle_need_no_attention(w: &World) {
+async fn failed_steps_that_their_workflows_handle_need_no_attention_until_all_fail(w: &World) {
     let fixture = WorkerFixture::new(w);
-    let worker = fixture.worker().await;
-    for order in 100..106 {
-        let payment = dashboard_charge_or_invoice::enqueue(order).on(&fixture.client).await.unwrap();
-        fixture.reaches(&payment, Status::Succeeded).await;
-    }
-    worker.stop().await;
+    let pay = async |orders: std::ops::Range<u32>| {
+        let worker = fixture.worker().await;
+        for order in orders {
+            let payment = dashboard_charge_or_invoice::enqueue(order).on(&fixture.client).await.unwrap();
+            fixture.reaches(&payment, Status::Succeeded).await;
+        }
+        worker.stop().await;
+    };
+    pay(100..106).await;
     let note = "6 failed steps have been handled in default.";
     assert_eq!(findings(w).await, [("note", note.to_owned())]);
     open(w, "/failures").await.shows("handled in default").has("Failed", "6");
+    pay(106..112).await;
+    assert_eq!(problems(w).await, ["sample_charge is failing in default."]);
 }
 
 async fn the_version_that_only_ended_a_workflow_is_not_named_for_its_failed_step(w: &World) {
@@ -227,7 +232,7 @@ async fn the_version_that_only_ended_a_workflow_is_not_named_for_its_failed_step
 }
 
 on_all_stores! {
-    failed_steps_that_their_workflows_handle_need_no_attention,
+    failed_steps_that_their_workflows_handle_need_no_attention_until_all_fail,
     the_version_that_only_ended_a_workflow_is_not_named_for_its_failed_step,
     the_page_shows_steps_timers_and_signals,
     readers_see_no_result_no_signal_value_and_no_key,

@@ -194,9 +194,7 @@ impl CommonError {
     /// Returns the repair if something is known about the cause.
     pub(crate) fn specific_repair(&self) -> Option<String> {
         Some(match &self.suspect {
-            _ if self.kind == ErrorKind::RateLimited => {
-                "raise the quota at the service that refuses these calls".into()
-            }
+            _ if self.kind == ErrorKind::RateLimited => "restore the service or raise its quota".into(),
             Some(Suspect { last_good: Some(version), .. }) => format!("roll back to version {version} or deploy a fix"),
             Some(_) => "roll back or deploy a fix".into(),
             None if self.group.is_some() => "fix the data, credentials or endpoint of this group".into(),

@@ -8,12 +8,13 @@ use dtq_core::types::{ErrorKind, Record, ScheduleOrigin, Status, StepKind, TaskS
 use dtq_runtime::admin::TaskFilter;
 use dtq_runtime::client::Client;
 
+use super::MAX_SHOWN;
 use super::error::{CommonError, ErrorState, Selection};
 use super::grouping::{Alike, by_error, by_pattern};
+use super::isolation::{self, FailingGroups};
 use super::sample::{MIN_FAILURES, RecentSuccesses, Sample, failed_at, is_stuck, names_of};
 use super::series::{INTERVAL, TaskSeries};
 use super::versions::Evidence;
-use super::{MAX_SHOWN, isolation};
 use crate::common::groups::queued_in;
 use crate::common::overview::{Overview, QueueState};
 
@@ -29,6 +30,9 @@ const LONG_FAILURE: Duration = Duration::from_secs(30 * 60);
 
 /// The attempt from which a single task that loses its worker is a problem. A deployment may kill it once.
 const CRASH_LOOP_ATTEMPT: u32 = 3;
+
+/// A step that fails this many times in a row fails for everyone, even if its workflows handle that.
+const LONG_STREAK: usize = 10;
 
 /// A service that refuses the same task for this long is a problem.
 const LONG_RATE_LIMIT: Duration = Duration::from_secs(5 * 60);
@@ -77,16 +81,14 @@ impl Investigation<'_> {
             if *rank <= MAX_SHOWN {
                 self.check_cleanup(&mut error).await?;
             }
+            let others_succeed = error.names.iter().all(|name| groups.healthy_names.contains(&**name));
             if *rank <= MAX_INVESTIGATED && !is_separate {
                 for name in error.names.iter().take(NAMES_PER_ERROR) {
                     let Some(task) = alike.tasks.iter().find(|task| task.task == *name) else { continue };
                     successes.like(self.client, task).await?;
                 }
-                self.find_cause(&mut error, &alike, &successes).await?;
+                self.find_cause(&mut error, &alike, &successes, others_succeed && !separate.is_empty()).await?;
             }
-            let others_succeed = error.names.iter().all(|name| groups.healthy_names.contains(&**name));
-            // The time series cannot tell an outage from the retries of a few groups.
-            error.is_outage &= !others_succeed || groups.separate.is_empty();
             let is_isolated = others_succeed && error.group.is_some();
             error.state = self.state(&error, &alike, is_isolated, &successes).await?;
             errors.push(error);
@@ -105,7 +107,7 @@ impl Investigation<'_> {
             let paused = Vec::from_iter(groups.keys().filter(|group| self.queue.groups.is_paused(group)).copied());
             let mut separate = Vec::from_iter(paused.iter().filter_map(|group| groups.remove_entry(group)));
             if let Some(task) = persistent
-                && let Some(isolated) = isolation::isolated(&groups, successes.like(self.client, task).await?)
+                && let Some(isolated) = self.isolated(&groups, task, successes).await?
             {
                 found.healthy_names.insert(name);
                 separate.extend(isolated.iter().filter_map(|group| groups.remove_entry(group)));
@@ -115,6 +117,19 @@ impl Investigation<'_> {
             }
         }
         Ok(found)
+    }
+
+    /// Returns the groups that keep failing while the others succeed. `task` is one of their tasks.
+    async fn isolated<'a>(
+        &self,
+        groups: &FailingGroups<'a>,
+        task: &TaskSummary,
+        successes: &mut RecentSuccesses,
+    ) -> Result<Option<Vec<&'a str>>, StoreError> {
+        Ok(match successes.like(self.client, task).await? {
+            [] => isolation::by_counts(groups, &TaskSeries::read(self.client, &self.queue.name, &[task]).await?),
+            successes => isolation::by_records(groups, successes),
+        })
     }
 
     pub(super) fn old_errors(&self, sample: &Sample) -> Vec<CommonError> {
@@ -193,12 +208,14 @@ impl Investigation<'_> {
         })
     }
 
-    /// Finds out when the error began, whether it is an outage, and whether a version is to blame.
+    /// Finds out when the error began, whether it is an outage, and whether a version is to blame. `has_isolated` is
+    /// true if the task also fails in some isolated groups.
     async fn find_cause(
         &self,
         error: &mut CommonError,
         alike: &Alike<'_>,
         successes: &RecentSuccesses,
+        has_isolated: bool,
     ) -> Result<(), StoreError> {
         let Self { client, overview, queue, .. } = self;
         // Beside a good version, most tasks that failed on a bad one have already recovered.
@@ -213,7 +230,9 @@ impl Investigation<'_> {
                 // An outage begins and ends somewhere within an interval, which may itself look healthy.
                 let around = outage.start.minus(INTERVAL)..outage.end.plus(INTERVAL);
                 let during = alike.tasks.iter().filter_map(|task| task.status_since).filter(|at| around.contains(at));
-                error.is_outage = during.count() as u64 >= MIN_FAILURES;
+                let during = during.count() as u64;
+                // The retries of a few groups look like an outage in the series, so they must not be needed for one.
+                error.is_outage = during >= MIN_FAILURES && (!has_isolated || series.is_broken_by(during, &outage));
                 error.has_outage_ended = series.has_worked(outage.end..Timestamp::MAX);
                 // A sample of the newest dead letters does not reach back to the start.
                 if error.is_outage && error.is_partial {
@@ -273,7 +292,9 @@ impl Investigation<'_> {
             return Ok(if is_persistent { ErrorState::Isolated } else { ErrorState::Minor });
         }
         let is_significant = is_significant(error, &alike.tasks)
+            || fails_for_everyone(error, &alike.tasks, successes)
             || self.stays_rate_limited(alike)
+            || self.has_many_cooldowns(alike)
             || self.is_failed_schedule(alike)
             || self.has_lasted(alike).await?;
         Ok(if !is_significant {
@@ -309,6 +330,15 @@ impl Investigation<'_> {
         alike.kind == ErrorKind::RateLimited && waited.min(self.queue.failing_for) >= Some(LONG_RATE_LIMIT)
     }
 
+    /// Returns true if many groups have begun a long cooldown, as when all their circuit breakers open.
+    fn has_many_cooldowns(&self, alike: &Alike<'_>) -> bool {
+        let is_affected = |group: &str| alike.tasks.iter().any(|task| task.group.as_deref() == Some(group));
+        let long = Some(self.overview.now().plus(LONG_RATE_LIMIT));
+        let groups = self.queue.limits.tasks.iter().flat_map(|limit| &limit.busiest_groups);
+        let cooling = groups.filter(|listed| listed.rate_limited_until >= long && is_affected(&listed.group));
+        alike.kind == ErrorKind::RateLimited && cooling.count() as u64 >= MIN_FAILURES
+    }
+
     fn is_paused(&self, error: &CommonError) -> bool {
         let queue = self.queue;
         queue.limits.paused.is_some()
@@ -332,6 +362,13 @@ impl Investigation<'_> {
             && (later.iter().any(|task| alike.matches(task))
                 || do_new_calls_count && later.len() as u64 >= MIN_FAILURES)
     }
+}
+
+/// Returns true if a step no longer succeeds at all, as with an API key that has expired.
+fn fails_for_everyone(error: &CommonError, tasks: &[&TaskSummary], successes: &RecentSuccesses) -> bool {
+    let last_success = successes.of(error).iter().filter_map(|task| task.finished_at).max();
+    let streak = tasks.iter().filter(|task| task.finished_at > last_success).count();
+    error.is_outage && error.failed_steps > 0 && error.kind != ErrorKind::Undone && streak >= LONG_STREAK
 }
 
 fn is_significant(error: &CommonError, tasks: &[&TaskSummary]) -> bool {

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use dtq_core::types::{ErrorKind, TaskSummary, Timestamp};
 
 use super::sample::{MIN_FAILURES, Sample, failed_at, is_stuck, kind_of};
+use super::series::TaskSeries;
 
 /// This many groups are few, plus one for every [`HEALTHY_PER_FAILING`] groups that succeed.
 const FEW: usize = 3;
@@ -64,7 +65,7 @@ impl FailingGroup<'_> {
 
 /// Returns the groups that keep failing. Returns `None` if they are not few, or if nothing shows that the others
 /// succeed. `successes` are the latest ones of the same task name.
-pub(super) fn isolated<'a>(groups: &FailingGroups<'a>, successes: &[TaskSummary]) -> Option<Vec<&'a str>> {
+pub(super) fn by_records<'a>(groups: &FailingGroups<'a>, successes: &[TaskSummary]) -> Option<Vec<&'a str>> {
     let start = successes.iter().filter_map(|task| task.finished_at).min()?;
     let mut last_success = BTreeMap::new();
     for task in successes {
@@ -87,4 +88,14 @@ pub(super) fn isolated<'a>(groups: &FailingGroups<'a>, successes: &[TaskSummary]
     let are_few = active <= FEW + healthy / HEALTHY_PER_FAILING
         && failing.iter().filter(|(_, group)| began_later(group)).count() <= healthy;
     are_few.then(|| failing.into_iter().filter(|(_, group)| group.is_persistent()).map(|(name, _)| name).collect())
+}
+
+/// Does the same when the records of the successes have expired, as in a quiet night. The series does not know their
+/// groups, so this compares numbers of tasks.
+pub(super) fn by_counts<'a>(groups: &FailingGroups<'a>, series: &TaskSeries) -> Option<Vec<&'a str>> {
+    let (start, succeeded) = series.last_successes()?;
+    let tasks = groups.values().flat_map(|group| group.tasks.iter().chain(&group.behind));
+    let failing = tasks.filter(|task| task.enqueued_at >= start).count();
+    let persistent = groups.iter().filter(|(_, group)| group.is_persistent()).map(|(name, _)| *name);
+    (failing <= FEW + usize::try_from(succeeded).ok()? / HEALTHY_PER_FAILING).then(|| persistent.collect())
 }

@@ -53,6 +53,18 @@ impl TaskSeries {
         Some(outage.first()?.0..outage.last()?.0.plus(INTERVAL))
     }
 
+    /// Returns true if this many failures are a large share beside the successes of that time.
+    pub(super) fn is_broken_by(&self, failures: u64, time: &Range<Timestamp>) -> bool {
+        let succeeded: u64 =
+            self.0.iter().filter(|(at, _)| time.contains(at)).map(|(_, counts)| counts.succeeded).sum();
+        percent(failures, succeeded + failures) >= BROKEN_PERCENT
+    }
+
+    /// Returns the start of the latest interval in which tasks succeeded, and their number.
+    pub(super) fn last_successes(&self) -> Option<(Timestamp, u64)> {
+        self.0.iter().map(|(at, counts)| (*at, counts.succeeded)).rfind(|(_, succeeded)| *succeeded > 0)
+    }
+
     /// Returns true if the task worked for a whole interval within this time.
     pub(super) fn has_worked(&self, time: Range<Timestamp>) -> bool {
         let is_within = |at: Timestamp| at >= time.start && at.plus(INTERVAL) <= time.end;
