@@ -129,7 +129,7 @@ async fn each_driver_commits_rolls_back_and_relays_and_its_misuse_is_explained()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn older_drivers_work_beside_the_sqlite_store() {
-    let dependencies = orms("1.1", "2")
+    let dependencies = orms("=1.1.0", "=2.2.3")
         + r#"
         deadpool-postgres = "0.15"
         diesel-async = { version = "=0.7.0", features = ["postgres", "deadpool", "bb8"] }
@@ -144,7 +144,7 @@ async fn older_drivers_work_beside_the_sqlite_store() {
 /// These need an older SQLite than the store does.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_oldest_orms_work_without_the_sqlite_store() {
-    let folder = program("oldest-orms", &orms("=1.0.0", "~2.0"), &[module!("with_sea_orm"), module!("with_diesel")]);
+    let folder = program("oldest-orms", &orms("=1.0.0", "=2.0.4"), &[module!("with_sea_orm"), module!("with_diesel")]);
     assert_eq!(output_of("oldest-orms", &folder).await, ORMS);
 }
 

@@ -15,6 +15,10 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 dtq::opentelemetry!();
 
+/// Like a column of Diesel, which must not disturb the macro.
+#[allow(dead_code, non_camel_case_types)]
+struct id;
+
 static EXPORTED: Mutex<Vec<SpanData>> = Mutex::new(Vec::new());
 
 #[derive(Debug)]
@@ -33,6 +37,16 @@ async fn charge() -> Result<(), TaskError> {
     Err("declined".into())
 }
 
+#[dtq::task(inline)]
+async fn reserve() {
+    tracing::info_span!("query").in_scope(|| ());
+}
+
+#[dtq::task]
+async fn order(flow: &dtq::Flow) -> Result<(), TaskError> {
+    Ok(flow.run(reserve::enqueue()).await?)
+}
+
 /// The runtime has one thread, so the subscriber also applies to the worker.
 async fn run_with(subscriber: impl SubscriberInitExt) -> Result<(), dtq::BoxError> {
     let _guard = subscriber.set_default();
@@ -41,6 +55,7 @@ async fn run_with(subscriber: impl SubscriberInitExt) -> Result<(), dtq::BoxErro
     let worker = worker.start().instrument(tracing::info_span!("start")).await?;
     let task = async { charge::enqueue().on(&client).await }.instrument(tracing::info_span!("request")).await?;
     task.result(Duration::from_secs(60)).await.unwrap_err();
+    order::enqueue().on(&client).await?.result(Duration::from_secs(60)).await?;
     worker.stop().await;
     Ok(())
 }
@@ -64,6 +79,8 @@ async fn main() -> Result<(), dtq::BoxError> {
     assert_eq!(attempt.status, Status::error("declined"));
     assert!(attempt.attributes.contains(&KeyValue::new("dtq.task", "charge")), "{attempt:?}");
     assert!(attempt.attributes.contains(&KeyValue::new("dtq.attempt", 1)), "{attempt:?}");
+    let step = spans.iter().find(|span| span.attributes.contains(&KeyValue::new("dtq.task", "reserve"))).unwrap();
+    assert_eq!(named("query").span_context.trace_id(), step.span_context.trace_id());
     println!("checked");
     Ok(())
 }

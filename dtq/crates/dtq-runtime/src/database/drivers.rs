@@ -98,11 +98,13 @@ pub fn unblock<T: Send + 'static>(
 /// | `sea_orm` (1 and 2) | `.in_transaction(&tx).await` | `DatabaseConnection` |
 /// | `tokio_postgres` (0.7.19 or later) | `.in_transaction(&tx).await` | nothing: it has no pool |
 /// | `deadpool_postgres` | `.in_transaction(&tx).await` | `Pool` |
-/// | `diesel::Postgres`, `diesel::Sqlite` (2, with `r2d2`) | `.in_transaction_blocking(&mut *conn)` | `r2d2::Pool` |
+/// | `diesel::Postgres` (2.0.4 or later, with `r2d2`) | `.in_transaction_blocking(&mut *conn)` | `r2d2::Pool` |
+/// | `diesel::Sqlite` (the same) | `.via_outbox_blocking(&mut *conn)` | `r2d2::Pool` |
 /// | `diesel_async::deadpool`, `diesel_async::bb8` (0.7 to 0.10) | `.in_transaction(&mut *conn).await` | `Pool` |
 /// | `rusqlite` (0.32.1 to 0.44) | `.via_outbox_blocking(&tx)` | `Arc<Mutex<Connection>>` |
 ///
-/// Each also accepts a connection in place of a transaction, so a helper function needs only one version.
+/// `in_transaction` also accepts a connection, so a helper function needs only one version. `via_outbox` needs an open
+/// transaction.
 ///
 /// The driver's crate must be a direct dependency and must not be renamed. `sqlx::Any` and `sea_orm` support Postgres
 /// and SQLite, and `diesel_async` only Postgres. On SQLite, call `via_outbox` in place of `in_transaction`.
@@ -385,16 +387,16 @@ macro_rules! driver {
         }
     };
     // The imports hide items of the calling module, such as its own `Result`.
+    // The module hides the caller's names. A column of Diesel called `text` would turn that binding into a pattern.
     (@scope { $($item:tt)* }) => {
         #[allow(unused_imports, unused_qualifications, unreachable_pub, missing_docs, missing_debug_implementations)]
-        const _: () = {
-            use ::std::prelude::rust_2021::{Box, Ok, Result, String, Vec};
+        const _: () = { mod glue {
             use $crate::database::{DatabaseFuture, Dialect, Transaction};
 
             pub struct Driver;
 
             $($item)*
-        };
+        }};
     };
     ($($other:tt)*) => {
         ::std::compile_error!(

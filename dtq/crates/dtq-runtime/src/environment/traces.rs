@@ -45,34 +45,38 @@ fn telemetry() -> Option<&'static Telemetry> {
 ///
 /// Write `dtq::opentelemetry!();` once in each program that enqueues or runs tasks, outside of any function, and add
 /// the layer of `tracing-opentelemetry` to your subscriber. Your crate must depend on `opentelemetry` 0.29 to 0.33 and
-/// on the matching `tracing-opentelemetry`, 0.30 to 0.34, and must not rename them.
+/// on the matching `tracing-opentelemetry`, 0.30 to 0.34, and must not rename them. All calls in a
+/// program must use the same version.
 #[macro_export]
 macro_rules! opentelemetry {
+    // The module hides the caller's names. A column of Diesel called `id` would turn that binding into a pattern.
     () => {
         const _: () = {
-            use ::opentelemetry::Context;
-            use ::opentelemetry::trace::{
-                SpanContext, SpanId, Status, TraceContextExt, TraceFlags, TraceId, TraceState,
-            };
-            use ::tracing_opentelemetry::OpenTelemetrySpanExt;
+            mod glue {
+                use ::opentelemetry::Context;
+                use ::opentelemetry::trace::{
+                    SpanContext, SpanId, Status, TraceContextExt, TraceFlags, TraceId, TraceState,
+                };
+                use ::tracing_opentelemetry::OpenTelemetrySpanExt;
 
-            const TELEMETRY: $crate::__private::Telemetry = $crate::__private::Telemetry {
-                ids: |span| {
-                    let context = span.map_or_else(Context::current, OpenTelemetrySpanExt::context);
-                    let span = context.span();
-                    let ids = span.span_context();
-                    (ids.trace_id().to_bytes(), ids.span_id().to_bytes(), ids.trace_flags().to_u8())
-                },
-                detach: |span, value| _ = span.set_parent(Context::new().with_value(value)),
-                set_text: |span, key, text| span.set_attribute(key, text),
-                set_number: |span, key, number| span.set_attribute(key, number),
-                set_error: |span, message| span.set_status(Status::error(message)),
-                add_link: |span, (trace, id, flags)| {
-                    let (trace, id) = (TraceId::from_bytes(trace), SpanId::from_bytes(id));
-                    span.add_link(SpanContext::new(trace, id, TraceFlags::new(flags), true, TraceState::NONE));
-                },
-            };
-    $crate::__private::register!(TELEMETRIES: Telemetry = TELEMETRY);
+                const TELEMETRY: $crate::__private::Telemetry = $crate::__private::Telemetry {
+                    ids: |span| {
+                        let context = span.map_or_else(Context::current, OpenTelemetrySpanExt::context);
+                        let span = context.span();
+                        let ids = span.span_context();
+                        (ids.trace_id().to_bytes(), ids.span_id().to_bytes(), ids.trace_flags().to_u8())
+                    },
+                    detach: |span, value| _ = span.set_parent(Context::new().with_value(value)),
+                    set_text: |span, key, text| span.set_attribute(key, text),
+                    set_number: |span, key, number| span.set_attribute(key, number),
+                    set_error: |span, message| span.set_status(Status::error(message)),
+                    add_link: |span, (trace, id, flags)| {
+                        let (trace, id) = (TraceId::from_bytes(trace), SpanId::from_bytes(id));
+                        span.add_link(SpanContext::new(trace, id, TraceFlags::new(flags), true, TraceState::NONE));
+                    },
+                };
+        $crate::__private::register!(TELEMETRIES: Telemetry = TELEMETRY);
+            }
         };
     };
 }
@@ -84,6 +88,12 @@ pub(crate) fn add_current_span(metadata: &mut Metadata) {
     if let Some(caller) = traceparent((otel.ids)(Some(&Span::current()))).or_else(|| traceparent((otel.ids)(None))) {
         metadata.insert(Metadata::TRACEPARENT, caller);
     }
+}
+
+/// Returns the parent for the span of an attempt. Before version 0.32, `tracing-opentelemetry` gives a trace id only to
+/// a span that is created without one.
+pub(crate) fn parent_of_attempt() -> Option<tracing::Id> {
+    Span::current().id().filter(|_| telemetry().is_none())
 }
 
 /// Makes the new span of an attempt the root of a trace, with the attributes of the messaging conventions. Does nothing

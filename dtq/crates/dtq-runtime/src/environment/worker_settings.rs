@@ -1,6 +1,7 @@
 //! The settings of a worker by name. This table defines their flags, their environment variables and their keys in
 //! dtq.toml.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytesize::ByteSize;
@@ -133,9 +134,7 @@ impl WorkerSetting {
     pub fn apply(&self, config: WorkerConfig, text: &str) -> Result<WorkerConfig, String> {
         let config = match self.setter {
             Setter::Queues => queues(config, text)?,
-            Setter::QueueSlots => {
-                config.queue_slots(text.split_terminator(',').map(slots_of_queue).collect::<Result<Vec<_>, _>>()?)
-            }
+            Setter::QueueSlots => config.queue_slots(slots_of_queues(text)?),
             Setter::Count(set) => set(config, count(text)?),
             Setter::Duration(set) => set(config, duration(text)?),
             Setter::Size(set) => set(config, size(text)?),
@@ -180,10 +179,17 @@ fn count(text: &str) -> Result<usize, String> {
     text.trim().parse().map_err(|_| format!("{text:?} is not a whole number such as 8"))
 }
 
-fn slots_of_queue(text: &str) -> Result<(QueueName, usize), String> {
-    let (name, slots) =
-        text.split_once('=').ok_or_else(|| format!("{text:?} is not a queue with its slots, such as video=2"))?;
-    Ok((QueueName::new(name.trim()).map_err(|error| format!("{text:?}: {error}"))?, count(slots)?))
+fn slots_of_queues(list: &str) -> Result<BTreeMap<QueueName, usize>, String> {
+    let mut found = BTreeMap::new();
+    for text in list.split_terminator(',') {
+        let (name, slots) =
+            text.split_once('=').ok_or_else(|| format!("{text:?} is not a queue with its slots, such as video=2"))?;
+        let name = QueueName::new(name.trim()).map_err(|error| format!("{text:?}: {error}"))?;
+        if found.insert(name, count(slots)?).is_some() {
+            return Err(format!("{text:?}: name each queue only once"));
+        }
+    }
+    Ok(found)
 }
 
 fn queues(config: WorkerConfig, list: &str) -> Result<WorkerConfig, String> {

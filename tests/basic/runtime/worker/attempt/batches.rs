@@ -65,6 +65,21 @@ async fn a_bad_task_soon_fails_alone(w: &World) {
     assert_eq!(["64", "8", "1"].map(|size| fixture.probe.count(size)), [1, 8, 8]);
 }
 
+#[dtq::task(batch(size = 10, wait = "1s"))]
+async fn batch_lasting(#[state] probe: &Probe, #[each] documents: Vec<u32>) {
+    probe.note(documents.len().to_string());
+    tokio::time::sleep(Duration::from_secs(2)).await;
+}
+
+async fn a_batch_keeps_growing_while_it_waits_for_the_only_slot(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let handles = batch_lasting::enqueue_many(0..60).on(&fixture.client).await.unwrap();
+    let worker = fixture.worker_with(WorkerFixture::config().concurrency(1)).await;
+    lasting(Duration::from_secs(30)).await;
+    assert_eq!(w.status(handles[59].id()).await, Status::Succeeded, "{:?}", fixture.probe.notes());
+    worker.stop().await;
+}
+
 /// A plain function with a result for each document.
 #[dtq::task(batch(size = 4, wait = "20ms"), max_attempts = 1)]
 fn batch_results(#[each] documents: Vec<String>) -> Vec<Result<usize, TaskError>> {
@@ -242,4 +257,5 @@ on_all_stores!(
 
 on_simulated_time! {
     a_bad_task_soon_fails_alone,
+    a_batch_keeps_growing_while_it_waits_for_the_only_slot,
 }

@@ -4,6 +4,10 @@ use dtq::outbox::{InboxKey, first_time_blocking};
 
 use crate::common::{KEEP, Result, later, note, print_first_note, run_in_own_database, sqlite_path, variable};
 
+/// Like a column of a table, which must not disturb the macro.
+#[allow(dead_code, non_camel_case_types)]
+struct sql;
+
 dtq::driver!(diesel::Postgres);
 dtq::driver!(diesel::Sqlite);
 

@@ -52,11 +52,19 @@ fn shared_arguments(payload: &[u8], options: &BatchOptions, key_ring: &KeyRing) 
 /// A batch that takes more tasks.
 pub(super) struct OpenBatch {
     key: Key,
+    /// The queue of its first task, whose slots it uses.
+    pub(super) queue: QueueName,
     /// Older batches have lower numbers.
     number: u64,
     members: Mutex<Vec<Member>>,
     /// Cancelled when the batch does not wait any longer.
     closed: CancellationToken,
+}
+
+impl OpenBatch {
+    pub(super) fn task(&self) -> &str {
+        &self.key.task
+    }
 }
 
 /// The batches that take more tasks.
@@ -110,12 +118,12 @@ impl Batches {
         let failures = delivery.lease.attempt.saturating_sub(1);
         let size = if delivery.suspect { 1 } else { (options.size / SPLIT_FACTOR.saturating_pow(failures)).max(1) };
         let count = |size| usize::try_from(size).unwrap_or(usize::MAX);
-        let queue = delivery.lease.task_id.queue();
+        let queue = delivery.lease.task_id.queue().clone();
         let key = Key {
             task: delivery.task.clone(),
             size,
             shared_arguments: shared_arguments(&delivery.payload, options, worker.client.key_ring()),
-            pool: worker.config.queue_slots.contains_key(queue).then(|| queue.clone()),
+            pool: worker.config.queue_slots.contains_key(&queue).then(|| queue.clone()),
         };
 
         let wait_ends = delivery.claimed_at.plus(options.wait.min(self.max_wait));
@@ -128,6 +136,7 @@ impl Batches {
             open.last_number += 1;
             let batch = Arc::new(OpenBatch {
                 key: key.clone(),
+                queue,
                 number: open.last_number,
                 members: Mutex::default(),
                 closed: CancellationToken::new(),
@@ -153,23 +162,22 @@ impl Batches {
         if is_first { Some(batch) } else { None }
     }
 
-    /// Returns the tasks of a batch once it is closed, it has waited long enough, or the worker stops. A task that is
-    /// cancelled before that is removed from the batch and passed to `leave`.
+    /// Waits until a batch is closed, it has waited long enough, or the worker stops. A task that is cancelled before
+    /// that is removed from the batch and passed to `leave`.
     ///
-    /// A batch with a concurrency limit keeps growing until it has a permit. The second value is the lease that holds
-    /// it.
-    pub(super) async fn members(
+    /// A batch with a concurrency limit also waits for a permit. Returns the lease that holds it.
+    pub(super) async fn wait(
         &self,
         options: &BatchOptions,
-        batch: Arc<OpenBatch>,
+        batch: &Arc<OpenBatch>,
         worker: &WorkerState,
         leave: impl Fn(Member),
-    ) -> (Vec<Member>, Option<Lease>) {
+    ) -> Option<Lease> {
         let mut cancellations = worker.leases.cancellations();
         let mut waited = pin!(tokio::time::sleep(options.wait.min(self.max_wait)));
 
         loop {
-            self.take_cancelled(&batch).into_iter().for_each(&leave);
+            self.take_cancelled(batch).into_iter().for_each(&leave);
             tokio::select! {
                 biased;
                 () = batch.closed.cancelled() => break,
@@ -184,14 +192,19 @@ impl Batches {
             && let Some(task) = worker.registry.get(&batch.key.task)
         {
             let first = || {
-                self.take_cancelled(&batch).into_iter().for_each(&leave);
+                self.take_cancelled(batch).into_iter().for_each(&leave);
                 lock(&batch.members).first().map(|member| member.delivery.lease.clone())
             };
             let acquire = self.permits.acquire(worker, task.def.name, limit, first);
             permit = worker.stopping.run_until_cancelled(acquire).await.flatten();
         }
-        lock(&self.open).close(&batch);
-        (std::mem::take(&mut *lock(&batch.members)), permit)
+        permit
+    }
+
+    /// Closes a batch, and returns its tasks.
+    pub(super) fn take_members(&self, batch: &Arc<OpenBatch>) -> Vec<Member> {
+        lock(&self.open).close(batch);
+        std::mem::take(&mut *lock(&batch.members))
     }
 
     fn take_cancelled(&self, batch: &Arc<OpenBatch>) -> Vec<Member> {

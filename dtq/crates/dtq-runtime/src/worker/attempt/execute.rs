@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 use tracing::field::Empty;
 
-use super::batches::{Batches, Member};
+use super::batches::{Batches, Member, OpenBatch};
 use super::blocking::Handler;
 use super::inline::WorkflowHost;
 use super::settle::Finished;
@@ -265,8 +265,8 @@ impl Executor {
         let this = self.clone();
         self.worker.tracker.spawn(in_process(boxed(async move {
             let leave = |member: Member| this.release(member.delivery);
-            let (members, permit) = this.batches.members(&batch, opened, &this.worker, leave).await;
-            this.run_batch(members, permit).await;
+            let permit = this.batches.wait(&batch, &opened, &this.worker, leave).await;
+            this.run_batch(&opened, permit).await;
         })));
     }
 
@@ -310,17 +310,15 @@ impl Executor {
 
     /// Waits for a slot, and runs one attempt of each task in a batch. `permit` is the lease with which the batch has
     /// taken its concurrency permit.
-    async fn run_batch(&self, members: Vec<Member>, permit: Option<Lease>) {
+    async fn run_batch(&self, batch: &Arc<OpenBatch>, permit: Option<Lease>) {
         let worker = &*self.worker;
-        // Only known tasks form batches, so this returns only if no member is left.
-        let Some(registration) = members.first().and_then(|member| worker.registry.get(&member.delivery.task)) else {
-            return;
-        };
-        let slots = worker.slots.of(members[0].delivery.lease.task_id.queue());
-        let Some(Some(slot)) = worker.stopping.run_until_cancelled(slots.acquire(registration.def.blocking)).await
-        else {
-            return self.release_all(members);
-        };
+        // Only known tasks form batches.
+        let Some(registration) = worker.registry.get(batch.task()) else { return };
+        let slot = worker.slots.of(&batch.queue).acquire(registration.def.blocking);
+        let slot = worker.stopping.run_until_cancelled(slot).await.flatten();
+        // The batch has kept growing until now. Otherwise a worker with one slot would run batches of one task.
+        let members = self.batches.take_members(batch);
+        let Some(slot) = slot else { return self.release_all(members) };
 
         let members = self.startable(members).await;
         let Some(mut first) = members.first().map(|member| member.delivery.clone()) else { return };
@@ -699,7 +697,7 @@ fn begin_span(task: &'static str, delivery: &Delivery) -> tracing::Span {
     let lease = &delivery.lease;
     // The span has the level `ERROR`, so that log filters keep it. `context/task_log.rs` and the CLI's log filter
     // select it by its target.
-    let span = tracing::error_span!(target: "dtq::attempt", "attempt", task,
+    let span = tracing::error_span!(target: "dtq::attempt", parent: traces::parent_of_attempt(), "attempt", task,
         id = %lease.task_id, attempt = lease.attempt, queue = %lease.task_id.queue(),
         meta = delivery.metadata.log_field(), otel.name = Empty, otel.kind = Empty);
     traces::attempt_begins(&span, task, delivery);
