@@ -26,6 +26,7 @@ def check_layout(page):
             "too wide": shown("html, dt, th:not(.chart), td.n, td.name").filter(it => it.scrollWidth > it.clientWidth),
             "overlaps": labels.filter(label => labels.some(other => overlaps(label, other))),
             "covers the page": shown(".actions").filter(it => getComputedStyle(it).position === "fixed"),
+            "squeezed": shown(".entry h2").filter(it => box(it).width < box(it.parentNode).width / 3),
             "not hidden": shown("[hidden]"),
         }).flatMap(([fault, elements]) => elements.map(it => `${fault}: ${it.textContent.slice(0, 40)}`));
     }""")

@@ -187,7 +187,8 @@ async fn sagas_that_owe_something_come_first_and_only_they_are_requeued(w: &Worl
     refunded_order(w).await;
     let page = open(w, "/failures").await;
     assert!(between(&page.html, "class=\"entry\"", "</section>").next().unwrap().contains("card 100 was declined"));
-    page.shows("it has started `sample_refund`").shows("it has undone its steps");
+    page.shows("it has started `sample_refund`");
+    assert!(!page.html.contains("it has undone its steps"));
     assert!(follow(w, "dlq list").await.contains(&owing));
     assert!(follow(w, "get").await.contains("it still has to undo"));
     assert_eq!(page.press("Discard 2", &[]).await.headline(), "2 discarded.");

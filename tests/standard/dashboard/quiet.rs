@@ -63,7 +63,7 @@ async fn dead_hosts_are_a_problem_only_if_they_are_many(w: &World, like: fn(&str
     w.advance(Duration::from_secs(1));
     deliver(w, like, HOSTS, Duration::ZERO).await;
     assert_eq!(problems(w).await, ["charge is failing in default."]);
-    assert!(open(w, "/failures").await.is_red());
+    assert!(open(w, "/failures").await.has("Groups", "40").is_red());
 
     w.advance(MINUTE);
     deliver(w, like, 6, Duration::ZERO).await;

@@ -24,7 +24,7 @@ use crate::client::Client;
 const NEEDS_RESTART: &str = "its history belongs to its old arguments, so new ones need `requeue --restart`";
 
 const HAS_COMPENSATED: &str = "it has undone its steps, so it cannot resume; leave it as it is, or run it from the \
-                               beginning with `requeue --restart`";
+                               beginning with `requeue --restart --force`";
 
 const NOTHING_TO_COMPENSATE: &str = "a requeue after a success discards the history, so a cancellation would \
                                      compensate for nothing; undo its steps with separate tasks";

@@ -26,6 +26,8 @@ pub(crate) struct CommonError {
     pub(crate) names: Vec<String>,
     /// The group that all of the tasks are in.
     pub(crate) group: Option<String>,
+    /// The number of their groups.
+    pub(super) groups: u64,
     /// The number of tasks.
     pub(crate) count: u64,
     /// How many of them will run again.
@@ -237,6 +239,7 @@ impl CommonError {
         let facts = [
             ("Task", Some(self.describe_names())),
             ("Group", self.group.as_deref().map(group_name)),
+            ("Groups", tasks(self.groups).filter(|_| self.groups > 1)),
             ("Version", version),
             ("To be retried", tasks(self.unfinished)),
             ("Dead letters", tasks(self.dead_letters.count)),
@@ -247,7 +250,7 @@ impl CommonError {
             ("First seen", self.first_failure_at.map(|at| minute(at, now))),
             ("Last seen", self.last_failure_at.map(|at| ago(at, now))),
             ("Last retry due", self.last_due_at.map(|at| minute(at, now))),
-            ("Cannot requeue", self.requeue_refusal.clone()),
+            ("Cannot requeue", self.requeue_refusal.clone().filter(|_| !self.is_undone())),
         ];
         facts.into_iter().filter_map(|(label, value)| Some((label, value?))).collect()
     }

@@ -88,6 +88,9 @@ impl Investigation<'_> {
                     successes.like(self.client, task).await?;
                 }
                 self.find_cause(&mut error, &alike, &successes, others_succeed && !separate.is_empty()).await?;
+            } else if alike.tasks.iter().any(|task| task.attempt > 1) {
+                // A summary has only the time of the latest attempt.
+                error.first_failure_at = None;
             }
             let is_isolated = others_succeed && error.group.is_some();
             error.state = self.state(&error, &alike, is_isolated, &successes).await?;
@@ -190,6 +193,7 @@ impl Investigation<'_> {
             unfinished_saga: None,
             names,
             group,
+            groups: BTreeSet::from_iter(tasks.iter().filter_map(|task| task.group.as_ref())).len() as u64,
             steps: count(|task| task.is_step && !task.status.is_terminal()),
             failed_steps: count(|task| task.is_step && task.status.is_terminal()),
             tasks_behind: sample.behind(tasks).len() as u64 + queued.saturating_sub(unfinished),

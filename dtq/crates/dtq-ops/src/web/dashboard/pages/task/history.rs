@@ -294,6 +294,7 @@ impl Waterfall<'_> {
                     @if event.state == HistoryEventState::Open {
                         @if let Some(due) = event.due_at { " until " (minute(due, self.visit.now())) }
                     }
+                    @if error.is_some() { ":" }
                 }
                 " "
             }

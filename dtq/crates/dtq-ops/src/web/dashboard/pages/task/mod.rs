@@ -270,8 +270,9 @@ fn buttons_for_unsuccessful(visit: &Visit, task: &Record, history: &WorkflowHist
     let form = || Form::new(visit).hidden("id", &task.id);
     let is_workflow = task.policy.workflow || !history.events.is_empty();
     let is_dead_letter = task.status == Status::DeadLettered && task.discarded_at.is_none();
-    let has_cleanup_error = task.status == Status::DeadLettered
-        && task.last_failure().is_some_and(|failure| failure.kind == ErrorKind::Cleanup);
+    let ended_with =
+        |kind| task.status == Status::DeadLettered && task.last_failure().is_some_and(|failure| failure.kind == kind);
+    let (has_cleanup_error, is_undone) = (ended_with(ErrorKind::Cleanup), ended_with(ErrorKind::Undone));
     if let Some(parent) = &task.parent
         && !has_cleanup_error
     {
@@ -289,7 +290,7 @@ fn buttons_for_unsuccessful(visit: &Visit, task: &Record, history: &WorkflowHist
                            steps in doubt have left no effect. The remaining compensations then run.";
             (form().ask("I have done it by hand", effect, &[("skip-failed", "Skip failed steps")]))
         }
-        @if task.payload.len() <= SHOWN_BYTES && !has_cleanup_error {
+        @if task.payload.len() <= SHOWN_BYTES && !has_cleanup_error && !is_undone {
             @let payload = html! {
                 label { "Payload" textarea name="payload" rows="8" { (json::indent(&redact(&task.payload))) } }
             };
@@ -300,7 +301,7 @@ fn buttons_for_unsuccessful(visit: &Visit, task: &Record, history: &WorkflowHist
             @let effect = "The workflow discards its history and runs from the beginning. Steps that have succeeded \
                            run again, unless they still own a key.";
             (form().ask("Restart", effect, &[("restart", "Restart workflow")]))
-            @if is_dead_letter {
+            @if is_dead_letter && !is_undone {
                 @let effect = "The workflow runs its pending compensations, and ends as cancelled.";
                 @if !history.has_passed_pivot {
                     (form().ask("Give up", effect, &[("compensate", "Cancel and compensate")]))
