@@ -129,7 +129,7 @@ async fn each_driver_commits_rolls_back_and_relays_and_its_misuse_is_explained()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn older_drivers_work_beside_the_sqlite_store() {
-    let dependencies = orms("=1.1.0", "=2.2.3")
+    let dependencies = orms("1.1", "2")
         + r#"
         deadpool-postgres = "0.15"
         diesel-async = { version = "=0.7.0", features = ["postgres", "deadpool", "bb8"] }
@@ -139,6 +139,16 @@ async fn older_drivers_work_beside_the_sqlite_store() {
     "# + WITH_SQLITE_STORE;
     let closure = "|$conn| Box::pin(async move { $body })";
     run_together("older-drivers", &dependencies, closure, module!("with_rusqlite"), "rusqlite").await;
+}
+
+/// diesel-async needs a newer Diesel, so these have their own program.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_oldest_orms_with_a_recent_sqlite_work_beside_the_sqlite_store() {
+    // This SeaORM does not compile with later versions of sqlx.
+    let sqlx = r#"sqlx = { version = "=0.8.2", default-features = false }"#;
+    let dependencies = orms("=1.1.0", "=2.2.3") + sqlx + WITH_SQLITE_STORE;
+    let folder = program("older-orms", &dependencies, &[module!("with_sea_orm"), module!("with_diesel")]);
+    assert_eq!(output_of("older-orms", &folder).await, ORMS);
 }
 
 /// These need an older SQLite than the store does.
