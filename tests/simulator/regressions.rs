@@ -636,3 +636,11 @@ fn an_inline_step_that_crashes_its_worker_does_not_undo_the_result_before_it() {
         [Start(0, V1, vec![]), Enqueue(call(0)), Wait(1200)],
     ));
 }
+
+#[test]
+fn a_loser_in_doubt_does_not_undo_the_winner() {
+    let race = Race(vec![CompensatedWith(call(1), call(2))], vec![Compensated(call(2), call(1))]);
+    let functions = [workflow(0, [race]), Function { kind: Batch, ..task(1, []) }, task(2, [])];
+    let script = [Start(0, V1, vec![]), Enqueue(call(0)), Wait(30), Operate(One(Cancel, Fitting(1)))];
+    check(&Scenario { seed: 175, ..Scenario::new(functions, script) });
+}

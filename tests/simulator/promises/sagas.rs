@@ -112,8 +112,15 @@ impl Saga<'_> {
         let admits_rest = end.kind == EventKind::DeadLettered && report.starts_with(CLEANUPS_LEFT);
         let round = self.round_at(end.seen);
         let is_held_back = report.contains(PIVOT_IN_DOUBT) && self.may_doubt_pivot(round, end);
-        let is_undone =
-            end.kind != EventKind::Succeeded && !is_held_back && !self.may_have_passed_pivot(round, end.seen);
+        // A loser in doubt keeps a workflow from succeeding until an operator has decided, but does not undo it.
+        let is_about_to_succeed = self.workflow.has_returned
+            && report.contains(IN_DOUBT)
+            && self.workflow.cancellations.is_empty()
+            && self.calls().any(|(_, call)| call.may_have_lost);
+        let is_undone = end.kind != EventKind::Succeeded
+            && !is_held_back
+            && !is_about_to_succeed
+            && !self.may_have_passed_pivot(round, end.seen);
 
         let is_missing = |(label, call): &(&Label, &CallEntry)| {
             let is_due = match &call.role {
