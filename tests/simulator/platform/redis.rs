@@ -52,7 +52,7 @@ impl Server for Redis {
                 return false;
             };
             let is_stream_of_tasks = name.strip_prefix('p').is_some_and(|priority| priority.parse::<u8>().is_ok());
-            if is_stream_of_tasks || name == "dead" {
+            if is_stream_of_tasks || matches!(name, "dead" | "unfinished_sagas") {
                 self.server.command::<u64>(&["XLEN", key]) > 0
             } else {
                 name != "due:schedules"
