@@ -11,8 +11,9 @@ use dtq::types::{TaskId, Timestamp};
 use super::cancellation::drops_itself;
 use super::workflows::has_same_paths;
 use super::{Promise, Violation};
-use crate::ledger::{CallEntry, Cancellation, Event, Label, Ledger, Origin, Role, StepResult, TaskEntry, Tick};
+use crate::ledger::{CallEntry, Cancellation, Event, Label, Ledger, Origin, Reply, Role, StepResult, TaskEntry, Tick};
 use crate::program::{Run, function_named};
+use crate::scenario::TaskOption;
 
 /// How the error of a workflow with unfinished cleanups begins, and how it names a failed cleanup as the cause.
 pub(super) const CLEANUPS_LEFT: &str = "it still has to ";
@@ -616,7 +617,13 @@ pub(super) fn may_have_committed(ledger: &Ledger, id: &TaskId) -> bool {
 /// Returns true if the timeout of a workflow or of one of its ancestors may have passed at a time.
 pub(super) fn may_have_timed_out(ledger: &Ledger, workflow: &TaskId, at: Timestamp) -> bool {
     ledger.lineage(workflow).any(|id| {
-        let timeout = ledger.call_of(id).and_then(|call| call.timeout);
+        // A later call of a debounced task replaces its options.
+        let has_replaced = |call: &&CallEntry| {
+            call.function.options.iter().any(|option| matches!(option, TaskOption::Debounce(_)))
+                && matches!(&call.reply, Some((_, Reply::Joined(joined))) if joined == id)
+        };
+        let calls = ledger.call_of(id).into_iter().chain(ledger.calls.values().filter(has_replaced));
+        let timeout = calls.filter_map(|call| call.timeout).min();
         let began = ledger.tasks[id].first(EventKind::Started);
         began.zip(timeout).is_some_and(|(began, timeout)| began.at.plus(timeout) <= at)
     })
