@@ -53,6 +53,7 @@ const DIAGNOSTICS: &[&str] = &[
     "failures::sample",
     "failures::grouping",
     "failures::series",
+    "failures::isolation",
     "failures::versions",
     "failures::error",
     "failures::investigation",

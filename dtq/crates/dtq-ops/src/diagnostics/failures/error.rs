@@ -2,12 +2,12 @@
 
 use std::cmp::Reverse;
 
-use dtq_core::types::{ErrorKind, QueueName, TaskId, Timestamp};
+use dtq_core::types::{ErrorKind, QueueName, TaskId, TaskSummary, Timestamp};
 use dtq_runtime::admin::TaskFilter;
 
+use super::sample::RecentSuccesses;
 use super::versions::Suspect;
 use crate::common::overview::Overview;
-use crate::diagnostics::finding::Fact;
 use crate::text::phrases::{ago, count, group_name, list, minute, number};
 use crate::text::shell;
 
@@ -149,6 +149,12 @@ impl CommonError {
         self.dead_letters.count > 0 && self.kind == ErrorKind::Undone
     }
 
+    /// Returns the recent successes of its task names, in its group if it has one.
+    pub(super) fn successes<'a>(&self, recent: &'a RecentSuccesses) -> Vec<&'a TaskSummary> {
+        let tasks = self.names.iter().flat_map(|name| recent.named(name));
+        tasks.filter(|task| self.group.is_none() || self.group == task.group).collect()
+    }
+
     /// Returns the version that probably introduced the error.
     pub(crate) fn suspected_version(&self) -> Option<&str> {
         self.suspect.as_ref().map(|suspect| suspect.version.name.as_str())
@@ -228,7 +234,7 @@ impl CommonError {
     }
 
     /// Returns what is known about the tasks, apart from their queue and their error.
-    pub(crate) fn facts(&self, now: Timestamp) -> Vec<Fact> {
+    pub(crate) fn facts(&self, now: Timestamp) -> Vec<(&'static str, String)> {
         let tasks = |tasks| (tasks > 0).then(|| number(tasks) + if self.is_partial { "+" } else { "" });
         let version = match &self.suspect {
             Some(Suspect { version, .. }) => {

@@ -8,7 +8,6 @@ use dtq_core::types::{ErrorKind, Record, ScheduleOrigin, Status, StepKind, TaskS
 use dtq_runtime::admin::TaskFilter;
 use dtq_runtime::client::Client;
 
-use super::MAX_SHOWN;
 use super::error::{CommonError, ErrorState, Selection};
 use super::grouping::{Alike, by_error, by_pattern};
 use super::isolation::{self, FailingGroups};
@@ -17,6 +16,9 @@ use super::series::{INTERVAL, TaskSeries};
 use super::versions::Evidence;
 use crate::common::groups::queued_in;
 use crate::common::overview::{Overview, QueueState};
+
+/// The number of errors on the Failures page.
+pub(crate) const MAX_SHOWN: usize = 30;
 
 /// Finding the cause of an error takes several reads, so it is only done for this many ongoing errors of a queue, and
 /// as many that have stopped.
@@ -224,7 +226,7 @@ impl Investigation<'_> {
         let Self { client, overview, queue, .. } = self;
         // Beside a good version, most tasks that failed on a bad one have already recovered.
         let mut affected = alike.tasks.clone();
-        affected.extend(successes.of(error).into_iter().filter(|task| alike.matches(task)));
+        affected.extend(error.successes(successes).into_iter().filter(|task| alike.matches(task)));
         let is_frequent = affected.len() as u64 >= MIN_FAILURES;
         let mut evidence = Evidence::read(client, overview, affected, error.pattern.as_deref()).await?;
 
@@ -359,7 +361,7 @@ impl Investigation<'_> {
             return true;
         }
         let later =
-            Vec::from_iter(successes.of(error).into_iter().filter(|task| task.finished_at > Some(last_failure)));
+            Vec::from_iter(error.successes(successes).into_iter().filter(|task| task.finished_at > Some(last_failure)));
         // An error that spared most calls may depend on their arguments, so only a retry can show that it is gone.
         let do_new_calls_count = error.is_outage || error.group.is_some();
         quiet >= MIN_QUIET
@@ -370,7 +372,7 @@ impl Investigation<'_> {
 
 /// Returns true if a step no longer succeeds at all, as with an API key that has expired.
 fn fails_for_everyone(error: &CommonError, tasks: &[&TaskSummary], successes: &RecentSuccesses) -> bool {
-    let last_success = successes.of(error).iter().filter_map(|task| task.finished_at).max();
+    let last_success = error.successes(successes).iter().filter_map(|task| task.finished_at).max();
     let streak = tasks.iter().filter(|task| task.finished_at > last_success).count();
     error.is_outage && error.failed_steps > 0 && error.kind != ErrorKind::Undone && streak >= LONG_STREAK
 }

@@ -23,14 +23,12 @@ use dtq_runtime::client::Client;
 pub(crate) use error::PauseScope;
 pub(crate) use error::{CommonError, ErrorState, Selection};
 use investigation::Investigation;
+pub(crate) use investigation::MAX_SHOWN;
 pub(super) use sample::MIN_FAILURES;
 use sample::{Sample, failed_lately};
 pub(super) use series::is_broken;
 
 use crate::common::overview::{CheckDepth, Overview, QueueState, read_each};
-
-/// The number of errors on the Failures page.
-pub(crate) const MAX_SHOWN: usize = 30;
 
 /// The errors of all queues.
 #[derive(Debug, Default)]

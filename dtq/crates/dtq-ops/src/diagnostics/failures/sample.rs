@@ -10,7 +10,6 @@ use dtq_runtime::client::Client;
 use dtq_runtime::worker::MAX_UNDECODABLE_DELAY;
 use dtq_runtime::workflow::attempt::QUICK_RETRIES;
 
-use super::error::CommonError;
 use crate::common::overview::{CheckDepth, QueueState};
 
 /// Fewer tasks with the same error are no problem.
@@ -182,10 +181,9 @@ impl RecentSuccesses {
         Ok(&self.0[&task.task])
     }
 
-    /// Returns those that have been read for the task names of an error, in its group if it has one.
-    pub(super) fn of(&self, error: &CommonError) -> Vec<&TaskSummary> {
-        let tasks = error.names.iter().filter_map(|name| self.0.get(name)).flatten();
-        tasks.filter(|task| error.group.is_none() || error.group == task.group).collect()
+    /// Returns those that have been read for a task name.
+    pub(super) fn named(&self, name: &str) -> &[TaskSummary] {
+        self.0.get(name).map_or(&[], Vec::as_slice)
     }
 }
 
