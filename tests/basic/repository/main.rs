@@ -5,3 +5,4 @@ mod gate;
 mod layering;
 mod line_width;
 mod pages;
+mod runbook;

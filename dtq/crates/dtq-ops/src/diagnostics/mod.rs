@@ -1,5 +1,5 @@
 //! Finds the problems of a store, its queues and its workers. `doctor` and the dashboard show the same ones.
-//! docs/operations/runbook.md covers those that need more than their remedy.
+//! docs/operations/runbook.md explains each of them, which `tests/basic/repository/runbook.rs` checks.
 
 pub(crate) mod checks;
 pub(crate) mod doctor;
