@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Reports which lines of the SQLite store, the worker and the workflow engine the generated scenarios reach.
-# Needs llvm-profdata and llvm-cov of the compiler's LLVM version. See docs/internals/simulator.md.
+# Needs llvm-profdata and llvm-cov of the compiler's LLVM version. See README.md.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 source tests/common.sh

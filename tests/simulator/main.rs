@@ -1,5 +1,5 @@
 //! The simulator: generates applications and scripts from seeds, runs them, and checks the promises of the book.
-//! docs/internals/simulator.md explains how to use it.
+//! README.md explains how to use it.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod driver;

@@ -1,4 +1,4 @@
-//! Checks on simulated time. docs/internals/simulated-time.md explains what is simulated.
+//! Checks on simulated time. README.md explains what is simulated.
 
 mod database;
 mod fixture;

@@ -1,5 +1,9 @@
 //! Checks of all routes in the OpenAPI document.
 
+use std::{env, fs};
+
+use dtq_tests::workspace_dir;
+
 use super::*;
 
 /// Returns the routes of the document, such as `GET /tasks/{id}`, with their roles.
@@ -14,6 +18,21 @@ pub(super) async fn documented(api: &Api) -> Vec<(String, Vec<Value>)> {
     }
     assert!(routes.len() > 30, "{routes:?}");
     routes
+}
+
+#[tokio::test]
+async fn the_book_has_the_current_openapi_document() {
+    let served = Api::new(&World::sqlite().await).await.get("/openapi.json").await;
+    let file = workspace_dir().join("docs/reference/openapi.json");
+    if env::var_os("UPDATE_EXPECT").is_some() {
+        fs::write(&file, format!("{served:#}\n")).unwrap();
+    }
+    let committed: Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
+    assert!(
+        committed == served,
+        "the HTTP API has changed. If that is intended, run: \
+         UPDATE_EXPECT=1 cargo test-standard --test standard current_openapi"
+    );
 }
 
 /// utoipa does not check that the schemas which a document refers to are in it.

@@ -1,7 +1,7 @@
 //! Runs workers, relays and an in-memory SQLite store on simulated time, for the project's own tests.
 //!
 //! A simulation is one paused Tokio runtime on one thread. Time jumps to the next timer whenever all tasks wait, and
-//! the seed decides all randomness, so a run can be repeated exactly. See docs/internals/simulated-time.md.
+//! the seed decides all randomness, so a run can be repeated exactly. See tests/harness/simulation/README.md.
 //!
 //! Without the `simulation` feature, `no_simulation.rs` replaces this module.
 

@@ -91,7 +91,8 @@ pub(super) async fn one(
 
 /// Follows a task as a stream of server-sent events.
 ///
-/// The events are `status`, `progress`, `log` and `skipped`. The last one is `finished`, with the task's record.
+/// The events are `status`, `progress`, `log`, `step` and `skipped`. The last one is `finished`, with the task's
+/// record.
 #[utoipa::path(
     get,
     path = "/tasks/{id}/watch",
