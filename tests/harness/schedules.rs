@@ -36,6 +36,7 @@ pub fn due_run(tick: &DueSchedule, tasks: usize, next_in: Duration) -> ScheduleR
         latest: (tasks > 0).then_some(tick.now),
         missed: 0,
         tasks: (0..tasks).map(|_| spec.new_task()).collect(),
+        overlap: spec.overlap,
         requested_by: None,
     }
 }

@@ -5,7 +5,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 
 use super::errors::Result;
-use crate::types::{Actor, AuditAction, NewTask, QueueName, Schedule, ScheduleId, ScheduleSpec, TaskId, Timestamp};
+use crate::types::{
+    Actor, AuditAction, NewTask, OverlapPolicy, QueueName, Schedule, ScheduleId, ScheduleSpec, TaskId, Timestamp,
+};
 
 /// The maximum number of due schedules that one claim returns. The claim loop waits while their runs start.
 pub const SCHEDULES_PER_CLAIM: usize = 64;
@@ -28,7 +30,7 @@ pub trait ScheduleStore: Send + Sync {
     /// schedule. They are all in `queue`, and have at most [`super::BATCH`] tasks together. Events: `Queued`.
     ///
     /// A run applies only if the schedule has not changed since the next run was computed, and its queue is not paused.
-    /// So each run applies once, even if several workers compute it. With [`crate::types::OverlapPolicy::Skip`] no task
+    /// So each run applies once, even if several workers compute it. With [`OverlapPolicy::Skip`] no task
     /// is enqueued while the previous one is unfinished. The audit log records runs that were requested by hand.
     ///
     /// A run also affects the schedule's previous task, unless that was requeued or is a started workflow. These rules
@@ -139,6 +141,8 @@ pub struct ScheduleRun {
     pub missed: u32,
     /// One task for each run. They are equal, for the schedule's queue and ready immediately.
     pub tasks: Vec<NewTask>,
+    /// [`ScheduleSpec::overlap`] of the same schedule, so that a store need not parse its definition.
+    pub overlap: OverlapPolicy,
     /// Who requested a run by hand, and why; `None` for a scheduled run. A requested run applies even if the schedule
     /// is paused or its last task is unfinished, and does not change `next`.
     pub requested_by: Option<Actor>,

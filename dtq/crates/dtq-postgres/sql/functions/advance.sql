@@ -268,7 +268,7 @@ BEGIN
 
     IF _request ? 'settlement' THEN
         PERFORM settle_one(jsonb_populate_record(NULL::settlement, _request -> 'settlement'), _result => NULL);
-        PERFORM note_free_permits(_queue, jsonb_build_array(_request -> 'settlement'))
+        PERFORM note_free_permits(_queue, ARRAY[id_of(_request #>> '{settlement,id}')])
         WHERE _queue.concurrency IS NOT NULL OR _queue.revision > 0;
     END IF;
     RETURN true;

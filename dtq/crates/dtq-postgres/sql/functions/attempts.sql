@@ -2,18 +2,21 @@
 
 CREATE TYPE lease AS (id text, lease bigint, attempt bigint);
 
+-- Returns the task if the lease is current.
 CREATE FUNCTION leased_task(_lease lease) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
     SELECT * FROM tasks
     WHERE id = id_of(_lease.id) AND (public_id, lease, attempt) = (_lease.id, _lease.lease, _lease.attempt)
 $$;
 
--- Waits for no lock. Returns NULL for a lease that is lost. One that is not `renewed` was locked, and must be sent
--- again.
+-- `TaskStore::renew`. It waits for no lock. The reply for a lost lease is NULL. If `renewed` is false, the task was
+-- locked, and the client sends its lease again.
 CREATE FUNCTION renew(_request jsonb) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
+    _worker text := _request ->> 'worker';
     _lease_ms bigint := _request -> 'lease_ms';
     _own lease;
     _renewed boolean;
+    _reply json;
     _replies json[] := '{}';
 BEGIN
     FOR _own IN SELECT * FROM jsonb_populate_recordset(NULL::lease, _request -> 'leases') LOOP
@@ -23,13 +26,17 @@ BEGIN
         SET lease_ms = _lease_ms,
             lease_until = greatest(clock() + millis(_lease_ms), (SELECT (mark).at FROM queue_with_id(queue)))
         WHERE id = (SELECT id FROM tasks WHERE id = id_of(_own.id)
-                    AND (public_id, lease, attempt, worker) = (_own.id, _own.lease, _own.attempt, _request ->> 'worker')
+                    AND (public_id, lease, attempt, worker) = (_own.id, _own.lease, _own.attempt, _worker)
                     FOR NO KEY UPDATE SKIP LOCKED);
         _renewed := FOUND;
-        _replies := _replies || coalesce(
-            (SELECT json_build_object('renewed', _renewed, 'cancel_reason', cancel_reason) FROM leased_task(_own)
-             WHERE worker = _request ->> 'worker'),
-            CASE WHEN was_completed(_own.id, _own.lease) THEN json '{"renewed": true}' END);
+
+        SELECT json_build_object('renewed', _renewed, 'cancel_reason', cancel_reason) INTO _reply
+        FROM leased_task(_own) WHERE worker = _worker;
+        IF NOT FOUND AND was_completed(_own.id, _own.lease) THEN
+            -- The attempt has ended its own lease, and its function may run to its end.
+            _reply := '{"renewed": true}';
+        END IF;
+        _replies := _replies || _reply;
     END LOOP;
     RETURN to_json(_replies);
 END $$;
@@ -54,8 +61,9 @@ BEGIN
             SELECT
             FROM leased_task(attempt.lease) AS task JOIN queues ON queues.id = task.queue,
                  limits_of(task.queue, task.name) AS limits
-            WHERE queues.pause IS NULL AND queues.concurrency IS DISTINCT FROM 0
-              AND task.cancel_reason IS NULL AND NOT has_expired(task)
+            WHERE task.cancel_reason IS NULL AND NOT has_expired(task)
+              -- Neither its queue, nor its name, nor its group is stopped. It already has its permits.
+              AND queues.pause IS NULL AND queues.concurrency IS DISTINCT FROM 0
               AND NOT (name_gate(queues, limits)).is_stopped
               AND (task.group_name = '' OR NOT (group_gate(queues, limits, task.group_name)).is_stopped))
         FROM jsonb_to_recordset(_attempts) AS attempt (lease lease)));

@@ -4,15 +4,17 @@
 --
 -- - Statuses are ordered. `< 'queued'` is delayed, retrying or waiting, `<= 'running'` is unfinished, `> 'running'` is
 --   finished.
--- - A NULL limit means no limit. `least` and `greatest` ignore NULL, whereas `int8larger` and its relatives return
---   NULL.
+-- - A NULL limit means no limit, and a NULL time means never. A comparison with either is NULL, which `IF`, `WHEN` and
+--   `WHERE` treat as false. `IS TRUE` makes it false where it is negated or stored.
+-- - `least` and `greatest` ignore NULL, whereas `int8larger` and its relatives return NULL.
+-- - A function that finds no row returns one whose fields are all NULL.
 -- - A STRICT function does nothing if an argument is NULL.
 -- - `(SELECT true .. LIMIT 1)` is an EXISTS that the planner cannot turn into a join. `OFFSET 0` keeps a subquery
 --   separate, too.
 -- - An expression such as `nullif(name, '')` or `coalesce(position, 0)` selects the index on that expression.
 -- - `#>> '{}'` converts a JSON string to text. Elsewhere, `'{}'` is an empty array or object.
 -- - `_value := expression FROM ..` and `RETURN expression FROM ..` are queries, which yield NULL if there is no row.
--- - `own` is the alias of the row or element that a query iterates over.
+-- - `own`, or a name such as `own_level`, is the alias of the row or element that a query iterates over.
 --
 -- contracts.sql lists the settings, error codes, locks and constants that connect the files.
 
@@ -40,11 +42,13 @@ CREATE FUNCTION from_millis(_count bigint) RETURNS timestamptz STABLE RETURN tim
 CREATE FUNCTION to_millis(_at timestamptz) RETURNS bigint STABLE
 RETURN (date_part('epoch', nullif(_at, 'infinity')) * 1000)::bigint;
 
+-- Returns 0 for a time in the past, and NULL for NULL or 'infinity'.
 CREATE FUNCTION millis_until(_at timestamptz) RETURNS bigint RETURN int8larger(to_millis(_at) - to_millis(clock()), 0);
 
 -- How long a call may take, so that its client still waits for the reply. NULL outside of an entry point.
 CREATE FUNCTION time_limit() RETURNS interval RETURN nullif(current_setting('lock_timeout')::interval, '0');
 
+-- Returns true if the call has used up that time.
 CREATE FUNCTION is_overdue() RETURNS boolean RETURN clock_timestamp() > statement_timestamp() + time_limit();
 
 -- The approximate limit on the payloads that one transaction handles.

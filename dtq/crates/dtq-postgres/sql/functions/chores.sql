@@ -10,9 +10,11 @@ CREATE TYPE chore AS (kind text, items bigint[]);
 CREATE FUNCTION is_set_aside(_queue queues, _item bigint) RETURNS boolean IMMUTABLE
 RETURN (_item = ANY (_queue.set_aside)) IS TRUE;
 
--- About 120 ms by default. The wait for the lock counts, so the calls that line up for it do not each add this time.
+-- Returns when a call stops doing chores: by default, about 120 ms after it began. The wait for the lock counts, so the
+-- calls that line up for it do not each add this time.
 CREATE FUNCTION chore_deadline() RETURNS timestamptz RETURN statement_timestamp() + time_limit() / 32;
 
+-- Returns a separate chore for each item.
 CREATE FUNCTION chore_for_each(_kind text, _items bigint[]) RETURNS chore[] LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
     RETURN ARRAY(SELECT (_kind, ARRAY[item])::chore FROM unnest(_items) AS item);
@@ -34,6 +36,16 @@ BEGIN
     RETURN true;
 END $$;
 
+-- Names the items of a chore for a person, by the task, the group or the key of the first one.
+CREATE FUNCTION describe_items(_items bigint[]) RETURNS text LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN concat(coalesce('task ' || coalesce(request.task, task.public_id), request.body #>> '{audit,target}',
+                           'the tasks with ' || coalesce(request.group_name, request.unique_key), 'its tables'),
+                  CASE WHEN cardinality(_items) > 1 THEN format(' and %s more', cardinality(_items) - 1) END)
+    FROM (SELECT _items[1] AS item) AS first
+    LEFT JOIN requests AS request ON request.number = item LEFT JOIN task_with_id(item) AS task ON true;
+END $$;
+
 -- Does chores in their order: at least one, unless the call is overdue. Returns false if any are left.
 CREATE FUNCTION do_chores(_queue queues, _chores chore[], _events_to_keep bigint DEFAULT NULL) RETURNS boolean
 LANGUAGE plpgsql AS $$
@@ -41,18 +53,26 @@ DECLARE
     -- A call that has spent its time waiting still gets a moment, or a crowded queue would hardly get anything done.
     _deadline timestamptz := greatest(chore_deadline(), clock_timestamp() + time_limit() / 256);
     _chore chore;
-    _began timestamptz;
+    _began timestamptz;  -- of the current chore; NULL before the first
+    _failed_before bigint[];
+    _waited_for_lock boolean;
+    _timed_out boolean;
+    _error text;
+    _failures bigint;
 BEGIN
-    IF _chores = '{}' OR is_overdue() THEN
-        RETURN _chores = '{}';
-    ELSIF _queue.set_aside IS NOT NULL THEN
+    IF _chores = '{}' THEN
+        RETURN true;
+    ELSIF is_overdue() THEN
+        RETURN false;
+    END IF;
+    IF _queue.set_aside IS NOT NULL THEN
+        -- Split each chore with an item that has failed lately, to find out which one is at fault.
+        _failed_before := ARRAY(SELECT DISTINCT unnest(items) FROM failed_chores WHERE queue = _queue.id);
         _chores := ARRAY(
-            SELECT unnest(CASE
-                WHEN own.items && ARRAY(SELECT DISTINCT unnest(items) FROM failed_chores WHERE queue = _queue.id) THEN
-                    chore_for_each(kind, items)
-                ELSE ARRAY[own] END)
+            SELECT unnest(CASE WHEN own.items && _failed_before THEN chore_for_each(kind, items) ELSE ARRAY[own] END)
             FROM unnest(_chores) AS own);
     END IF;
+
     -- A deferred foreign key would fail at the commit, where nothing can catch its error.
     SET CONSTRAINTS ALL IMMEDIATE;
     -- One block for all, because many subtransactions slow the whole server down.
@@ -72,39 +92,45 @@ BEGIN
                    OR program_limit_exceeded OR plpgsql_error OR internal_error
                    OR query_canceled OR lock_not_available
     THEN
-        -- Neither is a timeout if the item had little time, or if a whole table is locked.
-        IF SQLSTATE IN ('57014', '55P03') AND (clock_timestamp() - _began > time_limit() / 2) IS NOT TRUE THEN
+        -- All chores of this block are rolled back now, and `_chore` is the one that has failed.
+        _waited_for_lock := SQLSTATE = '55P03';
+        _timed_out := _waited_for_lock OR SQLSTATE = '57014';
+        -- A timeout is not its fault either if it had little time, or if a whole table is locked.
+        IF _timed_out AND (_began IS NULL OR clock_timestamp() - _began <= time_limit() / 2) THEN
             RAISE;
-        ELSIF SQLSTATE = '55P03' THEN
+        ELSIF _waited_for_lock THEN
             IF EXISTS (SELECT FROM table_locks('{ShareLock,ShareRowExclusiveLock,ExclusiveLock,AccessExclusiveLock}',
                                                'write to')) THEN
                 RAISE;
             END IF;
         END IF;
-        RAISE WARNING 'dtq sets work of queue % aside, which `doctor` shows: %', _queue.name, SQLERRM
-            USING ERRCODE = 'DQ003';
+
+        _error := CASE WHEN _waited_for_lock THEN 'another transaction has locked it'
+                       WHEN _timed_out THEN 'it took too long'
+                       ELSE SQLERRM END;
+        RAISE WARNING 'dtq sets work of queue % aside, which `doctor` shows: it could not % %: %',
+            _queue.name, _chore.kind, describe_items(_chore.items), _error USING ERRCODE = 'DQ003';
         -- The pause doubles with each failure of the last hour.
+        SELECT count(*) INTO _failures FROM failed_chores WHERE queue = _queue.id AND items = _chore.items;
         INSERT INTO failed_chores (queue, kind, items, error, retry_at)
-        SELECT _queue.id, _chore.kind, _chore.items,
-               CASE SQLSTATE WHEN '57014' THEN 'it took too long'
-                             WHEN '55P03' THEN 'another transaction has locked it'
-                             ELSE SQLERRM END,
-               clock() + interval '10 s' * 2 ^ least(count(*), 7)
-        FROM failed_chores WHERE queue = _queue.id AND items = _chore.items;
+        VALUES (_queue.id, _chore.kind, _chore.items, _error, clock() + interval '10 s' * 2 ^ least(_failures, 7));
         PERFORM update_set_aside(_queue.id);
         RETURN false;
     END;
 END $$;
 
--- `queues.set_aside` saves each scan a join. It is NULL unless a chore has failed lately.
+-- Updates `queues.set_aside` from `failed_chores`, and returns the queue. That column saves each scan a join. It has
+-- the items that have failed alone and are not due for a retry yet. It is NULL unless a chore has failed within the
+-- last hour.
 CREATE FUNCTION update_set_aside(_id int, OUT _queue queues) LANGUAGE plpgsql AS $$
 DECLARE
     _items bigint[];
 BEGIN
     DELETE FROM failed_chores WHERE queue = _id AND NOT is_within('1 hour', retry_at);
-    SELECT coalesce(
-        array_agg(items[1] ORDER BY number) FILTER (WHERE cardinality(items) = 1 AND retry_at > clock()), '{}')
-    INTO _items FROM failed_chores WHERE queue = _id HAVING count(*) > 0;
+    IF EXISTS (SELECT FROM failed_chores WHERE queue = _id) THEN
+        _items := ARRAY(SELECT items[1] FROM failed_chores
+                        WHERE queue = _id AND cardinality(items) = 1 AND retry_at > clock() ORDER BY number);
+    END IF;
     UPDATE queues SET set_aside = _items WHERE id = _id AND set_aside IS DISTINCT FROM _items;
     IF FOUND THEN
         -- The bounds may have passed an item that returns.

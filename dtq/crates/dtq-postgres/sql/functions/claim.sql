@@ -2,73 +2,93 @@
 --
 -- `claim` takes no queue lock if it only has to start the first tasks, so such claims run in parallel. Anything else
 -- goes through `claim_with_lock`: redeliveries, timers, reclaims, limits, groups and suspects. selection.sql chooses
--- the tasks.
+-- the tasks, and describes the type `claim`, which these functions pass along.
 
--- Returns when a claim must next promote a task, let one expire, return a schedule, or release a group that a dead
--- letter holds. The result is at most `_until`. It is NULL instead of 'infinity'.
+-- Returns the time of a queue's first *timer*, at which a claim has work to do. It looks only as far as `_until`, and
+-- returns that if no timer is earlier. NULL means never.
 CREATE FUNCTION first_timer(_queue queues, _until timestamptz) RETURNS timestamptz LANGUAGE plpgsql AS $$
 BEGIN
-    RETURN least(min(timer_at), nullif(_until, 'infinity'),
-                 (SELECT check_at FROM schedules
-                  WHERE queue = _queue.id AND check_at IS NOT NULL ORDER BY check_at LIMIT 1),
-                 (SELECT held_until FROM order_members WHERE queue = _queue.id AND held_until IS NOT NULL
-                  AND NOT is_set_aside(_queue, task) ORDER BY held_until LIMIT 1))
-    FROM unnest('{delayed,retrying,waiting,queued}'::status[]) AS own, LATERAL (
-        SELECT timer_at FROM tasks
-        WHERE queue = _queue.id AND status = own AND timer_at >= _queue.min_time AND timer_at < _until
-          AND NOT is_set_aside(_queue, id)
-        ORDER BY timer_at LIMIT 1) AS first;
+    RETURN least(
+        nullif(_until, 'infinity'),
+        -- A task is due, or expires. The index needs one lookup for each status.
+        (SELECT min(timer_at) FROM unnest('{delayed,retrying,waiting,queued}'::status[]) AS own_status, LATERAL (
+             SELECT timer_at FROM tasks
+             WHERE queue = _queue.id AND status = own_status AND timer_at >= _queue.min_time AND timer_at < _until
+               AND NOT is_set_aside(_queue, id)
+             ORDER BY timer_at LIMIT 1) AS first),
+        -- A schedule is due.
+        (SELECT check_at FROM schedules WHERE queue = _queue.id AND check_at IS NOT NULL ORDER BY check_at LIMIT 1),
+        -- A dead letter stops holding its ordered group.
+        (SELECT held_until FROM order_members
+         WHERE queue = _queue.id AND held_until IS NOT NULL AND NOT is_set_aside(_queue, task)
+         ORDER BY held_until LIMIT 1));
 END $$;
 
+-- Like `first_timer`, but looks only as far ahead as is cheap. See `horizon`.
 CREATE FUNCTION next_timer(_queue queues) RETURNS timestamptz RETURN first_timer(_queue, horizon(_queue, clock()));
 
--- `_known` was the first timer before the claim. It may have been the expiry of a task that has now started.
+-- Returns the milliseconds until the next timer after a claim has started its tasks, or NULL for never. `_known` is
+-- what `next_timer` returned before that. If it had found a timer, it runs again, because that timer may have been the
+-- expiry of a task that has now started.
 CREATE FUNCTION time_to_timer(_queue queues, _known timestamptz) RETURNS bigint
 RETURN millis_until(CASE WHEN _known < horizon(_queue, clock()) THEN next_timer(_queue) ELSE _known END);
 
--- Takes a batch of each status, so that a retry does not wait for a backlog of delayed tasks.
+-- Returns the ids of tasks whose timers are due, the earliest first. It takes a batch of each status, so that a retry
+-- does not wait for a backlog of delayed tasks.
 CREATE FUNCTION due_tasks(_queue queues, _statuses status[], _now timestamptz) RETURNS SETOF bigint
 LANGUAGE sql STABLE AS $$
-    SELECT id FROM unnest(_statuses) AS own, LATERAL (
+    SELECT id FROM unnest(_statuses) AS own_status, LATERAL (
         SELECT id, timer_at FROM tasks
-        WHERE queue = _queue.id AND status = own AND timer_at BETWEEN _queue.min_time AND _now
+        WHERE queue = _queue.id AND status = own_status AND timer_at BETWEEN _queue.min_time AND _now
           AND NOT is_set_aside(_queue, id)
         ORDER BY timer_at, id LIMIT batch_size()) AS due
-    ORDER BY timer_at, own, id
+    ORDER BY timer_at, own_status, id
 $$;
 
+-- The chore `promote`. A scan without locks has found the task, by its `timer_at` or by the `resume_at` of its
+-- workflow.
 CREATE FUNCTION promote_if_due(_id bigint) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _task tasks := lock_task(_id);
+    -- Such a workflow waits among the ordinary tasks for a slot, until its `resume_at`.
+    _has_yielded boolean := _task.workflow_started AND _task.level >= front_level();
 BEGIN
     IF _task.timer_at <= clock() THEN
         PERFORM promote(_task);
-    ELSIF _task.workflow_started AND _task.level >= front_level() THEN
-        -- It has yielded, and now becomes a resumption.
+    ELSIF _has_yielded THEN
+        -- This moves it to the level of resumptions.
         PERFORM set_status(_task, 'queued', _event => NULL);
     ELSE
-        -- If it is a workflow, it may have been claimed since it yielded, or changed or deleted by hand.
+        -- Nothing is due: the task was claimed meanwhile, or changed by hand. Keep the next scan from finding it again.
         UPDATE workflows SET resume_at = nullif(_task.due_at, 'infinity') WHERE task = _id;
     END IF;
 END $$;
 
--- Queued tasks expire first, because that can make their workflows due.
+-- Does a batch of the work whose time has come, apart from schedules.
 CREATE FUNCTION fire_timers(_queue queues) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
+    _ended_holds bigint[];
+    _expired bigint[];
     _due bigint[];
     _urgent bigint[];
 BEGIN
-    PERFORM do_chores(_queue, chore_for_each('release', ARRAY(
-        SELECT task FROM order_members WHERE queue = _queue.id AND held_until <= _now AND NOT is_set_aside(_queue, task)
-        ORDER BY held_until LIMIT batch_size())));
-    PERFORM do_chores(_queue, chore_for_each('promote', ARRAY(SELECT * FROM due_tasks(_queue, '{queued}', _now))));
+    _ended_holds := ARRAY(SELECT task FROM order_members
+                          WHERE queue = _queue.id AND held_until <= _now AND NOT is_set_aside(_queue, task)
+                          ORDER BY held_until LIMIT batch_size());
+    PERFORM do_chores(_queue, chore_for_each('release', _ended_holds));
+
+    -- The only timer of a queued task is its expiry. It comes before the others, because it can make a workflow due.
+    _expired := ARRAY(SELECT * FROM due_tasks(_queue, '{queued}', _now));
+    PERFORM do_chores(_queue, chore_for_each('promote', _expired));
+
     _due := ARRAY(SELECT * FROM due_tasks(_queue, '{delayed,retrying,waiting}', _now));
     IF cardinality(_due) >= batch_size() THEN
-        -- The urgent tasks come first: those with the highest priorities.
-        _urgent := ARRAY(SELECT id FROM generate_series(9, 1, -1) AS own, LATERAL (
+        -- More may be due than this claim can promote, so the highest priorities go first, whatever their times.
+        _urgent := ARRAY(SELECT id FROM generate_series(9, 1, -1) AS own_priority, LATERAL (
                              SELECT id FROM tasks
-                             WHERE queue = _queue.id AND priority = own AND priority > 0 AND status < 'waiting'
+                             WHERE queue = _queue.id AND priority = own_priority
+                               AND priority > 0 AND status < 'waiting'  -- selects the index `tasks_urgent`
                                AND due_at BETWEEN _queue.min_time AND _now AND NOT is_set_aside(_queue, id)
                              ORDER BY due_at, id LIMIT batch_size()) AS due
                          LIMIT batch_size());
@@ -77,30 +97,39 @@ BEGIN
     PERFORM do_chores(_queue, chore_for_each('promote', _due));
 END $$;
 
--- Gives new leases to the tasks that the worker owns but does not know of, because a reply was lost. With
--- `releases_unlisted`, it releases them instead.
-CREATE FUNCTION redeliver(INOUT _claim claim, _queue queues, OUT _more boolean) LANGUAGE plpgsql AS $$
+-- Delivers the tasks again that the worker owns but does not list in `owned_leases`, because a reply was lost. Each
+-- gets a new lease, and uses a slot. With `releases_unlisted`, they return to the queue instead.
+CREATE FUNCTION redeliver(INOUT _claim claim, _queue queues) LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
     _task record;
+    _release settlement;
 BEGIN
-    _more := false;
     _claim.lease := nextval('numbers');
-    FOR _task IN SELECT id, public_id, lease, attempt, length(payload) AS bytes FROM tasks
+    FOR _task IN SELECT id, public_id, name, lease, attempt, length(payload) AS bytes FROM tasks
                  WHERE queue = _queue.id AND status_name(status) = 'running' AND lease_until >= _queue.min_time
                    AND worker = _claim.worker AND is_resumption = _claim.is_for_resumptions
                    AND NOT _claim.owned_leases @> jsonb_build_array(jsonb_build_object('id', public_id, 'lease', lease))
                  ORDER BY lease_until, id FOR NO KEY UPDATE
     LOOP
         IF _claim.releases_unlisted THEN
-            PERFORM settle_one(jsonb_populate_record(NULL::settlement, jsonb_build_object(
-                'id', _task.public_id, 'lease', _task.lease, 'attempt', _task.attempt, 'outcome', 'release')), NULL);
+            _release.id := _task.public_id;
+            _release.lease := _task.lease;
+            _release.attempt := _task.attempt;
+            _release.outcome := 'release';
+            PERFORM settle_one(_release, _result => NULL);
             CONTINUE;
         END IF;
-        CONTINUE WHEN NOT try_lock_lease(_task.id) OR finish_if_completed(lock_task(_task.id));
-        _more := _claim.slots = 0;
-        EXIT WHEN _more;
-        -- An `advance` under the old lease may still be committing.
+
+        -- An attempt that is committing a completion, or has done so, must not run again.
+        CONTINUE WHEN NOT try_lock_lease(_task.id);
+        CONTINUE WHEN finish_if_completed(lock_task(_task.id));
+        IF _claim.slots = 0 THEN
+            _claim.report.more := true;
+            EXIT;
+        END IF;
+
+        -- Wait for an `advance` under the old lease, which may still be committing.
         PERFORM FROM workflows WHERE task = _task.id FOR NO KEY UPDATE;
         UPDATE tasks
         SET lease = _claim.lease, lease_ms = _claim.lease_ms,
@@ -109,39 +138,43 @@ BEGIN
         _claim.started := _claim.started || _task.id;
         _claim.bytes_left := _claim.bytes_left - _task.bytes;
         _claim.slots := CASE WHEN _claim.bytes_left > 0 THEN _claim.slots - 1 ELSE 0 END;
-        IF (SELECT name = ANY (_claim.quota_names) FROM tasks WHERE id = _task.id) THEN
+        IF _task.name = ANY (_claim.quota_names) THEN
             _claim.quota := _claim.quota - 1;
         END IF;
     END LOOP;
 END $$;
 
+-- Returns true if a task with this name and no group is queued.
 CREATE FUNCTION has_ungrouped_with_name(_queue queues, _name text) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    _has_own_bounds boolean := _queue.min_by_name ? _name;
 BEGIN
-    RETURN EXISTS (SELECT FROM generate_series(front_level(), last_level()) AS own
-                   WHERE (SELECT true FROM ungrouped(_queue, own, _name) LIMIT 1));
+    IF _has_own_bounds THEN
+        -- A frequent name has many dead rows, which only a lookup for each level can skip.
+        RETURN EXISTS (SELECT FROM generate_series(front_level(), last_level()) AS own_level
+                       WHERE (SELECT true FROM ungrouped(_queue, own_level, _name) LIMIT 1));
+    END IF;
+    RETURN EXISTS (SELECT FROM queued_with_name(_queue.id, _name));
 END $$;
 
--- Sets `restricted` and `by_name`. The names under a quota are restricted only if this claim could use the quota up.
+-- Sets `restricted` to the names whose tasks this claim may not start freely, and `by_name` to whether any of them has
+-- a queued task without a group.
 CREATE FUNCTION note_restrictions(INOUT _claim claim, _queue queues) LANGUAGE plpgsql AS $$
 BEGIN
-    _claim.restricted := _claim.unknown
-        || CASE WHEN _claim.quota < _claim.slots + 1 THEN _claim.quota_names END
-        || ARRAY(SELECT name FROM limits
-                 WHERE queue = _claim.queue
-                   AND (concurrency IS NOT NULL OR rate IS NOT NULL OR cooldown_until > clock()));
+    _claim.restricted := _claim.unknown || ARRAY(
+        SELECT name FROM limits
+        WHERE queue = _claim.queue AND (concurrency IS NOT NULL OR rate IS NOT NULL OR cooldown_until > clock()));
+    -- A quota matters only if this claim could use it up.
+    IF _claim.quota <= _claim.slots THEN
+        _claim.restricted := _claim.restricted || _claim.quota_names;
+    END IF;
+
     _claim.by_name := false;
     IF _claim.restricted <> '{}' THEN
-        _claim.by_name := EXISTS (SELECT FROM unnest(_claim.restricted) AS own WHERE CASE
-            WHEN _queue.min_by_name ? own THEN has_ungrouped_with_name(_queue, own)
-            ELSE (SELECT true FROM queued_with_name(_queue.id, own) LIMIT 1) END);
+        _claim.by_name := EXISTS (SELECT FROM unnest(_claim.restricted) AS own_name
+                                  WHERE has_ungrouped_with_name(_queue, own_name));
     END IF;
 END $$;
-
--- The fields of a `ClaimReply`, apart from the deliveries.
-CREATE TYPE claim_report AS (
-    more boolean, has_suspects boolean, over_quota boolean, paused boolean, needs_manifest boolean, lost json[],
-    next_due_ms bigint, next_upkeep_ms bigint
-);
 
 -- Returns the fields of a delivery that only a step has.
 CREATE FUNCTION step_of_delivery(_task bigint) RETURNS json LANGUAGE plpgsql STABLE AS $$
@@ -151,7 +184,7 @@ BEGIN
     FROM parents WHERE task = _task;
 END $$;
 
--- When the first lease of a queue ends.
+-- Returns when the first lease of a queue ends, or NULL if no task is running.
 CREATE FUNCTION first_lease_end(_queue queues) RETURNS timestamptz LANGUAGE plpgsql AS $$
 BEGIN
     RETURN lease_until FROM running_tasks(_queue) WHERE NOT is_set_aside(_queue, id) ORDER BY lease_until LIMIT 1;
@@ -160,22 +193,25 @@ END $$;
 -- How often a worker with free slots looks at lost tasks and suspects that it could not take.
 CREATE FUNCTION reclaim_interval_ms() RETURNS int IMMUTABLE RETURN 1000;
 
--- Returns NULL if the claim must be rolled back, because a cancellation or a change of one of its tasks is not applied
--- yet.
-CREATE FUNCTION claim_reply(_queue queues, _claim claim, _report claim_report) RETURNS reply LANGUAGE plpgsql AS $$
+-- Returns the reply to a claim. Its attachments are the payloads of the started tasks, and then the due schedules.
+--
+-- Returns NULL if a transaction has cancelled or changed one of those tasks, and that request is not applied yet. The
+-- entry point then rolls the claim back.
+CREATE FUNCTION claim_reply(_queue queues, _claim claim) RETURNS reply LANGUAGE plpgsql AS $$
 DECLARE
-    _tasks json;
-    _payloads bytea[];
+    _report claim_report := _claim.report;
+    _deliveries json;
+    _attachments bytea[];
 BEGIN
     IF _claim.started <> '{}' THEN
-        SELECT json_agg(delivery), array_agg(task.payload) INTO _tasks, _payloads
-        FROM unnest(_claim.started) AS own, task_with_id(own) AS task, LATERAL (
+        SELECT json_agg(delivery), array_agg(task.payload) INTO _deliveries, _attachments
+        FROM unnest(_claim.started) AS own_id, task_with_id(own_id) AS task, LATERAL (
             SELECT public_id AS id, name, attempt, priority, crashes, metadata,
                    is_reclaimed, is_suspect, has_checkpoint,
                    concerns_others(has_key_or_order(idempotency_key, unique_key, ordering), is_step, is_shared),
                    CASE WHEN is_step THEN step_of_delivery(id) END AS step,
-                   -- The history could lack a signal from a request that is not applied yet.
-                   CASE WHEN workflow AND _claim.has_requests_left IS NOT TRUE THEN short_history(id) END AS history,
+                   -- While requests are left, the history could lack a signal from one of them.
+                   CASE WHEN workflow AND NOT _claim.has_requests_left THEN short_history(id) END AS history,
                    to_millis(waiting_since) AS ready_at, to_millis(expires_at) AS expires_at,
                    max_attempts, max_crashes, timeout_ms, retention_ms, ttl_ms, dead_letter, workflow) AS delivery;
         IF is_overdue() THEN
@@ -185,73 +221,89 @@ BEGIN
             RETURN NULL;
         END IF;
     END IF;
+    IF _claim.due_schedules IS NOT NULL THEN
+        _attachments := _attachments || ARRAY(SELECT describe_schedule(own) FROM unnest(_claim.due_schedules) AS own);
+    END IF;
     IF _claim.has_requests_left THEN
-        -- With a time of 0, even a worker without free slots claims again.
+        -- The next claim applies more of them. With a time of 0, even a worker without free slots sends it.
         _report.more := true;
         _report.next_due_ms := 0;
     END IF;
-    IF _claim.due_schedules IS NOT NULL THEN
-        _payloads := _payloads || ARRAY(SELECT describe_schedule(own) FROM unnest(_claim.due_schedules) AS own);
-    END IF;
-    RETURN (json_build_object('now', to_millis(clock()), 'lease', _claim.lease, 'tasks', _tasks,
-                              'report', json_strip_nulls(to_json(_report))), _payloads);
+    RETURN (json_build_object('now', to_millis(clock()), 'lease', _claim.lease, 'tasks', _deliveries,
+                              'report', json_strip_nulls(to_json(_report))), _attachments);
 END $$;
 
--- Starts a suspect and then other tasks, as far as the limits of the queue permit.
-CREATE FUNCTION start_within_limits(INOUT _claim claim, INOUT _report claim_report, _queue queues)
-LANGUAGE plpgsql AS $$
+-- Starts a suspect and then other tasks, as far as the limits of the queue permit. Then reports when the remaining
+-- tasks can start.
+CREATE FUNCTION start_within_limits(INOUT _claim claim, _queue queues) LANGUAGE plpgsql AS $$
 DECLARE
     _gate gate := queue_gate(_queue);
-    _is_capped boolean := (_gate.capacity < _claim.slots) IS TRUE;
+    _is_capped_by_queue boolean := (_gate.capacity < _claim.slots) IS TRUE;
     _redelivered int := cardinality(_claim.started);
+    _starts int;
+    _has_suspects boolean := has_suspects(_queue);
     _suspect candidate[];
-    _suspect_at timestamptz;
-    _next_start timestamptz;
+    -- When the limits of names and groups let the next suspect start, and the next other task. Each is NULL if there is
+    -- no such task, or if it waits for a permit.
+    _next_suspect_at timestamptz;
+    _next_task_at timestamptz;
+    _is_over_quota boolean;
 BEGIN
     _claim.slots := least(_claim.slots, _gate.capacity);
-    _report.has_suspects := has_suspects(_queue);
-    IF _report.has_suspects AND _claim.accepts_suspect AND _claim.slots > 0 THEN
-        SELECT * INTO _suspect, _suspect_at FROM next_suspect(_claim, _queue);
-        _claim := start_candidates(_claim, _queue, _suspect, 1);
-        _report.has_suspects := has_suspects(_queue);
+    IF _has_suspects AND _claim.accepts_suspect AND _claim.slots > 0 THEN
+        SELECT * INTO _suspect, _next_suspect_at FROM next_suspect(_claim, _queue);
+        _claim := start_candidates(_claim, _queue, _suspect, _count => 1);
+        _has_suspects := has_suspects(_queue);
     END IF;
     _claim := start_in_order(_claim, _queue);
-    IF _gate.rate IS NOT NULL AND cardinality(_claim.started) > _redelivered THEN
+
+    _starts := cardinality(_claim.started) - _redelivered;
+    IF _gate.rate IS NOT NULL AND _starts > 0 THEN
         UPDATE claim_states
-        SET rate_used_at = clock(), rate_used_to = rate_used_after(_gate, cardinality(_claim.started) - _redelivered),
+        SET rate_used_at = clock(), rate_used_to = rate_used_after(_gate, _starts),
             rate_interval = micros_per_start(_gate.rate)
         WHERE queue = _queue.id;
     END IF;
 
     SELECT min(_start_at) FILTER (WHERE _name <> ALL (skipped_names(_claim))),
            bool_or(_claim.quota <= 0 AND _name = ANY (_claim.quota_names))
-    INTO _next_start, _report.over_quota FROM start_times(_queue);
-    IF _is_capped AND _claim.slots = 0 AND (_next_start IS NOT NULL OR _report.has_suspects) THEN
-        -- The end of a running task wakes the workers, so only the rate gives a time.
-        _next_start := greatest(_next_start, (queue_gate(_queue)).start_at);
-    ELSIF _next_start <= clock() AND (_claim.slots = 0 OR _claim.skips_left <= 0) THEN
-        _report.more := true;
+    INTO _next_task_at, _is_over_quota FROM start_times(_queue);
+    IF _is_capped_by_queue AND _claim.slots = 0 AND (_next_task_at IS NOT NULL OR _has_suspects) THEN
+        -- Tasks wait for the queue's own limits. Its rate gives a time, whereas a free permit wakes the workers.
+        _next_task_at := greatest(_next_task_at, (queue_gate(_queue)).start_at);
+    ELSIF _next_task_at <= clock() AND (_claim.slots = 0 OR _claim.skips_left <= 0) THEN
+        -- A task could start, but this claim is used up.
+        _claim.report.more := true;
     END IF;
-    _report.next_due_ms := millis_until(least(_suspect_at, CASE WHEN _next_start > clock() THEN _next_start END));
+    IF _next_task_at <= clock() THEN
+        -- Only a time in the future is worth reporting.
+        _next_task_at := NULL;
+    END IF;
+    _claim.report.next_due_ms := millis_until(least(_next_suspect_at, _next_task_at));
+    _claim.report.has_suspects := _has_suspects;
+    _claim.report.over_quota := _is_over_quota;
 END $$;
 
-CREATE FUNCTION claim_with_lock(_claim claim, _report claim_report, _timer timestamptz, _has_lost_tasks boolean)
-RETURNS reply LANGUAGE plpgsql AS $$
+-- The slow path of `claim`: redelivers tasks, does the chores that are due, and starts tasks within all limits.
+-- `_timer` is the result of `next_timer`.
+CREATE FUNCTION claim_with_lock(_claim claim, _timer timestamptz, _has_lost_tasks boolean) RETURNS reply
+LANGUAGE plpgsql AS $$
 DECLARE
     _queue queues := lock_queue(_claim.queue);
-    _result record;
 BEGIN
     IF _claim.owned_leases IS NOT NULL THEN
-        _result := redeliver(_claim, _queue);
-        _claim := _result._claim;
-        _report.more := _result._more;
+        _claim := redeliver(_claim, _queue);
     END IF;
-    IF _queue.pause IS NOT NULL OR _report.needs_manifest THEN
-        _report.paused := _queue.pause IS NOT NULL;
-        -- A pause takes precedence. Otherwise the worker must declare its manifest, and then claim again.
-        _report.needs_manifest := NOT _report.paused;
-        _report.more := NOT _report.paused;
-        RETURN claim_reply(_queue, _claim, _report);
+    IF _queue.pause IS NOT NULL THEN
+        -- The worker has nothing to do, not even to declare its manifest.
+        _claim.report.paused := true;
+        _claim.report.needs_manifest := false;
+        _claim.report.more := false;
+        RETURN claim_reply(_queue, _claim);
+    ELSIF (_claim.report).needs_manifest THEN
+        -- The worker declares it, and then claims again.
+        _claim.report.more := true;
+        RETURN claim_reply(_queue, _claim);
     END IF;
 
     IF _timer <= clock() THEN
@@ -260,35 +312,36 @@ BEGIN
         _timer := next_timer(_queue);
     END IF;
     IF _has_lost_tasks AND clock() <= from_millis(_claim.reclaim_until_ms) THEN
-        _report.lost := reclaim(_queue);
+        _claim.report.lost := reclaim(_queue);
         _timer := next_timer(_queue);
     END IF;
     IF _queue.recheck_after IS NOT NULL THEN
         PERFORM continue_recheck(_queue);
-        _report.more := _report.more OR (SELECT recheck_after IS NOT NULL FROM queues WHERE id = _queue.id);
+        IF (SELECT recheck_after IS NOT NULL FROM queues WHERE id = _queue.id) THEN
+            _claim.report.more := true;
+        END IF;
     END IF;
     IF is_overdue() THEN
-        RETURN claim_reply(_queue, _claim, _report);
+        RETURN claim_reply(_queue, _claim);
     END IF;
 
     _claim := note_restrictions(_claim, _queue);
-    -- More timers are due. Selection by name ends the expired tasks that it meets, which every claim would otherwise
-    -- read past.
     IF _timer <= clock() THEN
+        -- Timers are still due, so many queued tasks may have expired. Selection by name ends those that it meets,
+        -- whereas `start_unrestricted` would read past them in every claim.
         _claim.by_name := true;
     END IF;
-    _result := start_within_limits(_claim, _report, _queue);
-    _claim := _result._claim;
-    _report := _result._report;
-    _report.next_due_ms := least(_report.next_due_ms, time_to_timer(_queue, _timer));
-    RETURN claim_reply(_queue, _claim, _report);
+    _claim := start_within_limits(_claim, _queue);
+    _claim.report.next_due_ms := least((_claim.report).next_due_ms, time_to_timer(_queue, _timer));
+    RETURN claim_reply(_queue, _claim);
 END $$;
 
+-- `TaskStore::claim` for ordinary tasks. It cleans up about once a second, and then either starts the first queued
+-- tasks without the queue's lock, or passes on to `claim_with_lock`.
 CREATE FUNCTION claim(_queue queues, _request jsonb, _cleaned_at timestamptz, _events_to_keep bigint,
                       _has_requests_left boolean, OUT _reply reply) LANGUAGE plpgsql AS $$
 DECLARE
     _claim claim := new_claim(_queue.id, _request, _has_requests_left, _is_for_resumptions => false);
-    _report claim_report;
     _timer timestamptz;
     _lease_end timestamptz;
     _has_lost_tasks boolean;
@@ -296,89 +349,114 @@ DECLARE
 BEGIN
     _queue := begin_without_lock(_queue);
     IF NOT clean_up_after('1 s', _queue.id, _cleaned_at, _events_to_keep) THEN
-        -- The next claim continues the cleanup, so ask for one at once.
-        _report.next_upkeep_ms := 1;
+        -- Work is left, which the next claim continues. Ask for one at once.
+        _claim.report.next_upkeep_ms := 1;
     END IF;
     IF _queue.set_aside <> '{}' THEN
         -- The cleanup may have brought items back.
         _queue := read_queue(_queue.id);
         _claim.has_requests_left := first_commit(_queue) IS NOT NULL;
     END IF;
+    -- A queue has no id until it gets its first task.
     IF _queue.id IS NULL OR is_overdue() THEN
-        _reply := claim_reply(_queue, _claim, _report);
+        _reply := claim_reply(_queue, _claim);
         RETURN;
     END IF;
 
     _timer := next_timer(_queue);
     _lease_end := first_lease_end(_queue);
-    _report.next_upkeep_ms := least(_report.next_upkeep_ms,
-                                    int8larger(millis_until(_lease_end), reclaim_interval_ms()));
+    IF _lease_end IS NOT NULL THEN
+        -- Claim again when that lease ends, in case its worker has died.
+        _claim.report.next_upkeep_ms := least((_claim.report).next_upkeep_ms,
+                                              greatest(millis_until(_lease_end), reclaim_interval_ms()));
+    END IF;
     IF _claim.manifest IS NOT NULL THEN
-        _report.needs_manifest := NOT EXISTS (
+        _claim.report.needs_manifest := NOT EXISTS (
             SELECT FROM manifests WHERE queue = _queue.name AND hash = _claim.manifest);
     END IF;
-    _has_lost_tasks := _claim.reclaim_until_ms IS NOT NULL AND _lease_end <= clock();
-    _needs_lock := _timer <= clock() OR _has_lost_tasks OR _report.needs_manifest
-        OR num_nonnulls(_claim.owned_leases, _queue.recheck_after, _queue.pause, _queue.concurrency, _queue.rate) > 0
-        OR has_turns(_queue) OR has_suspects(_queue);
-    IF _needs_lock IS NOT TRUE THEN
+    _has_lost_tasks := _claim.reclaim_until_ms IS NOT NULL AND (_lease_end <= clock()) IS TRUE;
+
+    _needs_lock := (
+        _claim.owned_leases IS NOT NULL                                       -- a reply may have been lost
+        OR _queue.pause IS NOT NULL OR (_claim.report).needs_manifest         -- no task may start
+        OR _timer <= clock() OR _has_lost_tasks                               -- chores are due
+        OR _queue.concurrency IS NOT NULL OR _queue.rate IS NOT NULL          -- the queue has limits
+        OR _queue.recheck_after IS NOT NULL OR has_turns(_queue)              -- groups take turns
+        OR has_suspects(_queue)
+    ) IS TRUE;
+    IF NOT _needs_lock THEN
         _claim := note_restrictions(_claim, _queue);
+        _needs_lock := _claim.by_name;
     END IF;
-    IF _needs_lock OR _claim.by_name THEN
-        _reply := claim_with_lock(_claim, _report, _timer, _has_lost_tasks);
+    IF _needs_lock THEN
+        _reply := claim_with_lock(_claim, _timer, _has_lost_tasks);
         -- The cleanup above skips a locked queue, and a busy one may always be locked.
         PERFORM clean_up_after('2 s', _queue.id, _cleaned_at, _events_to_keep);
         RETURN;
     END IF;
 
-    _claim := start_unrestricted(_claim, _queue, last_level(), _claim.slots);
-    _report.more := _claim.slots = 0 AND has_ungrouped(_queue);
-    _report.next_due_ms := time_to_timer(_queue, _timer);
-    _reply := claim_reply(_queue, _claim, _report);
+    _claim := start_unrestricted(_claim, _queue, last_level(), _count => _claim.slots);
+    _claim.report.more := _claim.slots = 0 AND has_ungrouped(_queue);
+    _claim.report.next_due_ms := time_to_timer(_queue, _timer);
+    _reply := claim_reply(_queue, _claim);
 END $$;
 
--- Returns when a claim that skips some names has work. `_with_checks` adds the checks for lost tasks, suspects and
--- items set aside.
+-- Returns when a claim that skips the `_unknown` names has work, or NULL for never. With `_with_checks`, the regular
+-- checks for lost tasks, suspects and items set aside count as work.
 CREATE FUNCTION next_work_in(_queue queues, _unknown text[], _with_checks boolean) RETURNS timestamptz
 LANGUAGE plpgsql STABLE AS $$
 DECLARE
+    -- The revision increases with each pause, limit and cooldown.
+    _can_start_any_task boolean := _queue.revision = 0 AND _unknown = '{}' AND _queue.set_aside IS NULL;
     _next_check timestamptz := clock() + millis(reclaim_interval_ms());
     _next timestamptz;
+    _lease_end timestamptz;
     _gate gate;
 BEGIN
-    -- At revision 0, the queue has never had a limit or a cooldown.
-    IF _queue.revision = 0 AND _unknown = '{}' AND _queue.set_aside IS NULL AND has_ungrouped(_queue) THEN
+    IF _can_start_any_task AND has_ungrouped(_queue) THEN
         RETURN clock();
     END IF;
-    _next := min(_start_at) FROM start_times(_queue) WHERE _name <> ALL (_unknown);
+
+    -- A queued task starts once the limits of its name, its group and the queue permit it.
+    SELECT min(_start_at) INTO _next FROM start_times(_queue) WHERE _name <> ALL (_unknown);
     IF _next IS NOT NULL THEN
         _gate := queue_gate(_queue);
-        _next := CASE WHEN _gate.has_permit THEN greatest(_next, _gate.start_at) END;
+        _next := CASE WHEN _gate.has_permit THEN greatest(_next, _gate.start_at) ELSE NULL END;
     END IF;
+
     IF _with_checks THEN
-        _next := least(_next, timestamptz_smaller(first_lease_end(_queue), _next_check),
-                       CASE WHEN has_suspects(_queue) OR _queue.set_aside <> '{}' THEN _next_check END);
+        _lease_end := first_lease_end(_queue);
+        IF _lease_end IS NOT NULL OR has_suspects(_queue) OR _queue.set_aside <> '{}' THEN
+            _next := least(_next, _next_check, _lease_end);
+        END IF;
     END IF;
-    RETURN least(_next, next_timer(_queue),
-                 CASE WHEN _queue.recheck_after IS NOT NULL OR clock_was_set_back(_queue.id) THEN clock() END);
+    IF _queue.recheck_after IS NOT NULL OR clock_was_set_back(_queue.id) THEN
+        _next := least(_next, clock());
+    END IF;
+    RETURN least(_next, next_timer(_queue));
 END $$;
 
+-- `TaskStore::next_work`. Returns for each queue in `names` the milliseconds until a claim has work, or NULL for never.
+-- `claims` is their kind: 'tasks' or 'resumptions'.
 CREATE FUNCTION next_work(_request jsonb) RETURNS json LANGUAGE plpgsql AS $$
 BEGIN
     RETURN to_json(ARRAY(
         SELECT millis_until(CASE
+            -- A transaction has committed a request. Only a signal or a cancellation can resume a workflow.
             WHEN (SELECT true
                   FROM (SELECT kind FROM committed_requests(own, own_name) LIMIT requests_per_call()) AS first
-                  WHERE claims = 'tasks' OR kind IN ('signal', 'cancel') LIMIT 1) THEN clock()
-            WHEN claims = 'resumptions' THEN next_resumption(own)
-            WHEN pause IS NOT NULL THEN NULL
-            -- Of many queues, most are empty, which a few lookups show. With bounds, those would read many dead rows.
-            WHEN min_positions IS NOT NULL OR set_aside IS NOT NULL
-                 OR (SELECT true FROM tasks WHERE queue = own.id AND position IS NOT NULL LIMIT 1)
-                 OR (SELECT true FROM tasks WHERE queue = own.id AND timer_at IS NOT NULL LIMIT 1)
-                 OR (SELECT true FROM schedules WHERE queue = own.id LIMIT 1)
-                 OR with_checks AND (SELECT true FROM running_tasks(own) LIMIT 1)
-            THEN next_work_in(own, unknown, with_checks) END)
-        FROM jsonb_to_record(_request) AS request (claims text, names text[], unknown text[], with_checks boolean),
-             unnest(names) AS own_name LEFT JOIN queue_with_name(own_name) AS own ON true));
+                  WHERE query.claims = 'tasks' OR kind IN ('signal', 'cancel') LIMIT 1) THEN clock()
+            WHEN query.claims = 'resumptions' THEN next_resumption(own)
+            WHEN own.pause IS NOT NULL THEN NULL
+            -- With bounds, the lookups below would read many dead rows. Items that are set aside need checks.
+            WHEN own.min_positions IS NOT NULL OR own.set_aside IS NOT NULL
+                -- Of many queues, most are empty, which these lookups show cheaply.
+                OR (SELECT true FROM tasks WHERE queue = own.id AND position IS NOT NULL LIMIT 1)
+                OR (SELECT true FROM tasks WHERE queue = own.id AND timer_at IS NOT NULL LIMIT 1)
+                OR (SELECT true FROM schedules WHERE queue = own.id LIMIT 1)
+                OR (query.with_checks AND (SELECT true FROM running_tasks(own) LIMIT 1))
+            THEN next_work_in(own, query.unknown, query.with_checks)
+            ELSE NULL END)
+        FROM jsonb_to_record(_request) AS query (claims text, names text[], unknown text[], with_checks boolean),
+             unnest(query.names) AS own_name LEFT JOIN queue_with_name(own_name) AS own ON true));
 END $$;

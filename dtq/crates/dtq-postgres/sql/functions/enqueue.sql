@@ -23,9 +23,11 @@ CREATE TYPE call AS (
 
 CREATE FUNCTION is_new_task(_outcome json) RETURNS boolean IMMUTABLE RETURN json_typeof(_outcome) = 'string';
 
+-- Returns when a call's task becomes ready: now, unless it has a delay or a later time.
 CREATE FUNCTION due_time(_call call, _now timestamptz) RETURNS timestamptz STABLE
 RETURN greatest(_now, _now + millis(_call.delay_ms), from_millis(_call.due_at_ms));
 
+-- Returns NULL if the call has no time to live. That began `age_ms` ago, if the call comes from a transaction.
 CREATE FUNCTION expiry_of(_call call, _now timestamptz) RETURNS timestamptz STABLE
 RETURN _now + millis(_call.ttl_ms - coalesce(_call.age_ms, 0));
 
@@ -41,34 +43,39 @@ DECLARE
     _with_order bigint[];
 BEGIN
     WITH numbered AS (
+        -- `due_at` is NULL if the task is ready.
         SELECT call.*, nextval('numbers') AS number,
                _payloads[row_number() OVER ()] AS payload, expiry_of(call, _now) AS expires_at,
                CASE WHEN _must_wait THEN 'infinity' ELSE nullif(due_time(call, _now), _now) END AS due_at
         FROM unnest(_calls) AS call
     ), inserted AS (
         INSERT INTO tasks (
-            id, queue, public_id, status, enqueued_at, waiting_since, due_at, expires_at, timer_at, level, position,
+            queue, id, public_id, enqueued_at, waiting_since,
+            status, level, position, due_at, expires_at, timer_at, due_is_absolute,
             group_name, has_group, has_secrets, is_step,
             name, priority, metadata, on_failure, payload, payload_hash,
             max_attempts, max_crashes, timeout_ms, retention_ms, ttl_ms, dead_letter, workflow,
-            idempotency_key, key_retention_ms, unique_key, unique_period_ms, ordering, schedule, due_is_absolute)
-        SELECT coalesce(id_of(public_id), number), _queue.id,
-               coalesce(public_id, public_id_of(_queue.name, priority, _now, number)),
+            idempotency_key, key_retention_ms, unique_key, unique_period_ms, ordering, schedule)
+        SELECT _queue.id,
+               -- A call from a transaction already has its id, its age and its position.
+               coalesce(id_of(public_id), number) AS id,
+               coalesce(public_id, public_id_of(_queue.name, priority, _now, number)) AS public_id,
+               CASE WHEN public_id IS NULL THEN _now ELSE _now - millis(age_ms) END AS enqueued_at,
+               _now - millis(coalesce(waited_ms, 0)) AS waiting_since,
                CASE WHEN _must_wait THEN 'waiting' WHEN due_at IS NULL THEN 'queued' ELSE 'delayed'::status END,
-               CASE WHEN public_id IS NULL THEN _now ELSE _now - millis(age_ms) END,
-               _now - millis(coalesce(waited_ms, 0)),
-               due_at, expires_at, timer_of(due_at, expires_at, _now),
-               CASE WHEN due_at IS NULL THEN level_of(priority) END,
-               CASE WHEN due_at IS NULL THEN coalesce(position, number) END,
-               coalesce(group_name, ''), (group_name <> '') IS TRUE, has_secrets IS TRUE, is_step IS TRUE,
+               CASE WHEN due_at IS NULL THEN level_of(priority) END AS level,
+               CASE WHEN due_at IS NULL THEN coalesce(position, number) END AS position,
+               due_at, expires_at, timer_of(due_at, expires_at, _now) AS timer_at,
+               (due_at_ms > to_millis(_now)) IS TRUE AS due_is_absolute,
+               coalesce(group_name, ''), (group_name <> '') IS TRUE AS has_group, has_secrets IS TRUE, is_step IS TRUE,
                name, priority, metadata, on_failure, payload, payload_hash,
                max_attempts, max_crashes, timeout_ms, retention_ms, ttl_ms, dead_letter, workflow,
-               idempotency_key, key_retention_ms, unique_key, unique_period_ms,
-               ordering, schedule, (due_at_ms > to_millis(_now)) IS TRUE
+               idempotency_key, key_retention_ms, unique_key, unique_period_ms, ordering, schedule
         FROM numbered
         RETURNING id, public_id, status, name, has_group, group_name, level, position, ordering,
+                  -- A unique key that merges calls has an order instead of an owner.
                   idempotency_key IS NOT NULL
-                  OR unique_key IS NOT NULL AND ordering IS DISTINCT FROM 'merge' AS owns_keys
+                  OR (unique_key IS NOT NULL AND ordering IS DISTINCT FROM 'merge') AS owns_keys
     ), recorded AS (
         INSERT INTO changes (queue, at, event, became, subjects, attempts)
         SELECT _queue.id, _now, 'queued', status, array_agg(public_id), array_agg(1::bigint)
@@ -92,15 +99,15 @@ BEGIN
     RETURN _ids;
 END $$;
 
--- Inserts a task that may have to follow another one.
+-- Inserts a task, which waits if its order already has one. Returns its outcome.
 CREATE FUNCTION insert_task(_queue queues, _call call, _payload bytea) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
+    -- Such a call is `delayed` first, and `promote` lets it wait.
+    _merges_after_delay boolean := _call.ordering = 'merge' AND due_time(_call, _now) > _now;
     _must_wait boolean := false;
 BEGIN
-    -- A merging call with a delay is `delayed` first, and `promote` lets it wait. Without an order, both comparisons
-    -- are NULL.
-    IF _call.ordering <> 'merge' OR _call.ordering = 'merge' AND due_time(_call, _now) = _now THEN
+    IF _call.ordering IS NOT NULL AND NOT _merges_after_delay THEN
         _must_wait := last_in_order(
             _queue.id, _call.ordering, order_key(_call.ordering, _call.unique_key, coalesce(_call.group_name, '')),
             _call.name) IS NOT NULL;
@@ -116,38 +123,42 @@ CREATE FUNCTION task_of_key(_queue queues, _call call, _payload bytea) RETURNS j
 DECLARE
     _at timestamptz := time_of(_call.committed_at);
     _owner text := owner_of(_queue.id, '{idempotency}', _call.idempotency_key, _call.name, _now => _at);
-    _has_same_idempotency_key boolean := _owner IS NOT NULL;
+    _is_repeat boolean := _owner IS NOT NULL;  -- the owner has the same idempotency key, and not only the unique key
     _task record;
     _is_cancelled boolean;
+    _may_take_over boolean;
 BEGIN
-    IF NOT _has_same_idempotency_key AND _call.ordering = 'merge' THEN
-        RETURN merge_call(_queue, _call, _payload);
-    END IF;
-    _owner := coalesce(_owner,
-                       owner_of(_queue.id, '{unique,unique_for_period}', _call.unique_key, _call.name, _now => _at));
-    IF _owner IS NULL THEN
-        RETURN NULL;
+    IF NOT _is_repeat THEN
+        IF _call.ordering = 'merge' THEN
+            RETURN merge_call(_queue, _call, _payload);
+        END IF;
+        _owner := owner_of(_queue.id, '{unique,unique_for_period}', _call.unique_key, _call.name, _now => _at);
+        IF _owner IS NULL THEN
+            RETURN NULL;
+        END IF;
     END IF;
 
     SELECT id, status, is_step, payload_hash, cancel_reason, workflow_started, unique_period_ms INTO _task FROM tasks
     WHERE id = id_of(_owner);
     _is_cancelled := _task.cancel_reason IS NOT NULL AND is_being_cancelled(_task.id);
-    IF _is_cancelled AND NOT _task.workflow_started AND NOT _has_same_idempotency_key THEN
+    _may_take_over := NOT _is_repeat AND _task.workflow_started AND _call.committed_at IS NOT NULL
+                      AND _call.unique_period_ms IS NULL AND _task.unique_period_ms IS NULL;
+    IF _is_cancelled AND NOT _is_repeat AND NOT _task.workflow_started THEN
+        -- A plain task that is being cancelled gives up its unique key.
         RETURN NULL;
-    ELSIF _call.committed_at IS NOT NULL AND _task.workflow_started AND NOT _has_same_idempotency_key
-          AND coalesce(_call.unique_period_ms, _task.unique_period_ms) IS NULL
-          AND (_is_cancelled OR (workflow_of(_task.id)).is_closed)
-    THEN
+    ELSIF _may_take_over AND (_is_cancelled OR (workflow_of(_task.id)).is_closed) THEN
         -- A call with a delay is `delayed` first, and `promote` lets it wait.
         RETURN to_json((insert_tasks(_queue, ARRAY[_call], ARRAY[_payload],
                                      _must_wait => due_time(_call, clock()) <= clock()))[1]);
     ELSIF _task.is_step AND _task.status <= 'running' AND _call.is_step IS NOT TRUE THEN
-        -- From now on, this caller relies on the task too.
+        -- From now on, this caller relies on the task too, so its failure may have to become a dead letter.
         UPDATE parents SET is_only_for_steps = false WHERE task = _task.id AND kind <> 'undoable';
-        UPDATE tasks SET dead_letter = true WHERE id = _task.id AND FOUND AND _call.dead_letter AND NOT dead_letter;
+        IF FOUND AND _call.dead_letter THEN
+            UPDATE tasks SET dead_letter = true WHERE id = _task.id AND NOT dead_letter;
+        END IF;
     END IF;
     RETURN json_build_object('owner', _owner, 'other_arguments', (_task.payload_hash <> _call.payload_hash) IS TRUE,
-                             'in_progress', _is_cancelled OR _has_same_idempotency_key AND _task.status <= 'running');
+                             'in_progress', _is_cancelled OR (_is_repeat AND _task.status <= 'running'));
 END $$;
 
 -- Returns the positions of the calls that may meet another task with their key or in their ordered group.
@@ -171,6 +182,7 @@ END $$;
 CREATE FUNCTION insert_calls(_queue queues, _calls call[], _payloads bytea[], _one_by_one int[], _depth bigint,
                              _deadline timestamptz DEFAULT NULL) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
+    _has_items_set_aside boolean := (_queue.set_aside <> '{}') IS TRUE;
     _next int;
     _done int := 0;
     _outcome json;
@@ -188,8 +200,11 @@ BEGIN
                                                    _payloads[_done + 1:_next - 1]))));
         END IF;
         EXIT WHEN _next > cardinality(_calls);
-        _outcome := CASE WHEN (_queue.set_aside <> '{}') IS TRUE AND would_overtake(_queue, _calls[_next]) THEN 'null'
-                         ELSE task_of_key(_queue, _calls[_next], _payloads[_next]) END;
+        IF _has_items_set_aside AND would_overtake(_queue, _calls[_next]) THEN
+            _outcome := json 'null';
+        ELSE
+            _outcome := task_of_key(_queue, _calls[_next], _payloads[_next]);
+        END IF;
         IF _outcome IS NULL THEN
             IF _depth >= _queue.max_depth THEN
                 _outcome := json_build_object('depth', _depth, 'limit', _queue.max_depth);
@@ -210,30 +225,38 @@ END $$;
 -- `locks` is true if a call has a key, an order or a group.
 CREATE TYPE enqueue_request AS (locks boolean, calls call[]);
 
+-- A depth limit needs the lock too, and so does creating the queue.
 CREATE FUNCTION enqueue_needs_lock(_queue queues, _request jsonb) RETURNS boolean IMMUTABLE
 RETURN _request -> 'locks' = 'true' OR _queue.max_depth IS NOT NULL OR _queue.id IS NULL;
 
+-- `TaskStore::enqueue`. Returns the outcome of each call.
 CREATE FUNCTION enqueue_calls(_queue queues, _request jsonb, _payloads bytea[]) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     _calls call[] := (jsonb_populate_record(NULL::enqueue_request, _request)).calls;
-    _depth bigint;
+    _depth bigint;  -- NULL without a depth limit
+    _may_overtake boolean;
+    _one_by_one int[];
 BEGIN
     IF NOT enqueue_needs_lock(_queue, _request) THEN
         RETURN to_json(insert_tasks(begin_without_lock(_queue), _calls, _payloads));
     END IF;
+
     _queue := create_and_lock(_queue);
     IF _queue.max_depth IS NOT NULL THEN
         _depth := depth_of(_queue) + pending_calls(_queue);
     END IF;
-    IF _depth + cardinality(_calls) > _queue.max_depth
-       OR (_queue.set_aside <> '{}') IS TRUE AND are_mentioned(_queue, _request, _set_aside => true)
-    THEN
-        RETURN insert_calls(_queue, _calls, _payloads, ARRAY(SELECT generate_subscripts(_calls, 1)), _depth);
+    _may_overtake := (_queue.set_aside <> '{}') IS TRUE AND are_mentioned(_queue, _request, _set_aside => true);
+    IF _may_overtake OR _depth + cardinality(_calls) > _queue.max_depth THEN
+        -- Any of the calls may be refused.
+        _one_by_one := ARRAY(SELECT generate_subscripts(_calls, 1));
+    ELSE
+        _one_by_one := contested_calls(_queue.id, _calls);
     END IF;
-    RETURN insert_calls(_queue, _calls, _payloads, contested_calls(_queue.id, _calls), _depth);
+    RETURN insert_calls(_queue, _calls, _payloads, _one_by_one, _depth);
 END $$;
 
--- Like `FailureHandler::task_for`.
+-- Enqueues the `on_failure` task of a task that has failed or expired, like `FailureHandler::task_for`. The payload is
+-- joined as text, because the arguments must stay exactly as they were encoded.
 CREATE FUNCTION enqueue_failure_handler(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _call call := jsonb_populate_record(NULL::call, _task.on_failure);

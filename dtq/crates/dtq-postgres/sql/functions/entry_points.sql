@@ -146,7 +146,8 @@ DECLARE
     _opened record;
     _queue @schema@.queues;
     _locks int[];  -- the queues to lock first, after `also_lock` has failed
-    _behind text[];
+    _behind text[];  -- the queues in which it must still catch up
+    _catches_up boolean;  -- this transaction is for the first of those, and not for the operation
     _has_requests_left boolean;
     _needs_flush boolean;
     _unused boolean;
@@ -167,7 +168,8 @@ BEGIN
             _queue := _opened._queue;
         END IF;
         _behind := coalesce(_behind, queues_behind(%2$s));
-        IF _behind[1] IS NOT NULL THEN
+        _catches_up := _behind[1] IS NOT NULL;
+        IF _catches_up THEN
             SELECT * INTO _has_requests_left, must_wait FROM catch_up(_behind[1], %1$L, _request, _events_to_keep);
         ELSE
             IF _name IS NOT NULL AND _queue.id IS NULL THEN
@@ -178,19 +180,21 @@ BEGIN
         END IF;
 
         IF current_setting('dtq.missing_locks', true) <> '' THEN
+            -- Start over, and take all locks at the beginning. See `also_lock`.
             _locks := _locks || coalesce(own_queue(), _queue.id) || items_of('dtq.missing_locks')::int[];
             ROLLBACK;
             CONTINUE;
-        ELSIF must_wait AND _behind[1] IS NULL THEN
+        ELSIF must_wait AND NOT _catches_up THEN
             ROLLBACK;
             RETURN;
         ELSIF current_setting('dtq.work', true) <> '' THEN
             work := to_json(announce_work(_queue));
         END IF;
-        _needs_flush := current_setting('synchronous_commit') = 'off' AND pg_current_xact_id_if_assigned() IS NOT NULL
+        -- It has written something and does not wait for the disk, or has read something that must be durable.
+        _needs_flush := (current_setting('synchronous_commit') = 'off' AND pg_current_xact_id_if_assigned() IS NOT NULL)
                         OR current_setting('dtq.needs_flush', true) = 'on';
         COMMIT;
-        EXIT WHEN _behind[1] IS NULL OR must_wait;
+        EXIT WHEN NOT _catches_up OR must_wait;
         _behind := _behind[2:];
         _locks := NULL;
     END LOOP;

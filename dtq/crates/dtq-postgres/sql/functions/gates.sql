@@ -20,7 +20,7 @@ CREATE TYPE gate AS (
     rate_used_to timestamptz
 );
 
--- A rate is `[starts, seconds, burst]`.
+-- Returns the time between two evenly spaced starts, at least 1. A rate is `[starts, seconds, burst]`.
 CREATE FUNCTION micros_per_start(_rate jsonb) RETURNS bigint IMMUTABLE
 RETURN int8larger((_rate -> 1)::bigint * 1000000 / (_rate -> 0)::bigint, 1);
 
@@ -35,16 +35,21 @@ RETURN least(_micros, 1e17) * interval '1 us';
 CREATE FUNCTION rate_used_after(_gate gate, _starts bigint) RETURNS timestamptz STABLE
 RETURN _gate.rate_used_to + interval_of_micros(micros_per_start(_gate.rate)::numeric * _starts);
 
+-- Combines a concurrency limit, a rate with its state, and a cooldown. Each is NULL if there is none.
+--
+-- A rate is like a bucket that holds a burst of starts, and refills with time. All its amounts are the microseconds
+-- that it takes to refill them.
 CREATE FUNCTION gate_of(_concurrency bigint, _running bigint, _rate jsonb,
                         _rate_used_to timestamptz, _rate_used_at timestamptz, _rate_interval bigint,
                         _cooldown_until timestamptz, OUT _gate gate) LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
-    _new_interval bigint;
-    -- How many microseconds it takes to refill one start, the whole burst, and its used part.
-    _interval numeric;
-    _size numeric;
+    _old_interval bigint;  -- between two starts, at the time of the last one
+    _new_interval bigint;  -- the same, now
+    _one_start numeric;
+    _burst numeric;
     _used numeric;
+    _missing numeric;
 BEGIN
     _gate.running := _running;
     _gate.capacity := int8larger(_concurrency - _running, 0);
@@ -53,25 +58,26 @@ BEGIN
     _gate.is_stopped := _gate.start_at > _now;
 
     IF _rate IS NOT NULL THEN
-        -- After a change, the burst refills at the faster of the two rates between the last start and the next one.
         _new_interval := micros_per_start(_rate);
-        _rate_interval := CASE WHEN _rate_interval > 0 THEN _rate_interval ELSE _new_interval END;
-        _interval := least(_rate_interval, _new_interval);
-        _size := (_rate -> 2)::bigint * _interval;
-        _used := least(div(micros_between(_rate_used_at, _rate_used_to) * _interval, _rate_interval), _size)
+        _old_interval := CASE WHEN _rate_interval > 0 THEN _rate_interval ELSE _new_interval END;
+        -- After a change, the bucket refills at the faster of the two rates until the next start.
+        _one_start := least(_old_interval, _new_interval);
+        _burst := (_rate -> 2)::bigint * _one_start;
+
+        -- What was used after the last start, converted from the old rate, less what has been refilled since.
+        _used := least(div(micros_between(_rate_used_at, _rate_used_to) * _one_start, _old_interval), _burst)
                  - micros_between(_rate_used_at, _now);
-        -- The result is NULL before the first start, negative after an idle period, and too large if the clock was set
-        -- back.
-        _used := CASE WHEN _used BETWEEN 0 AND _size THEN _used ELSE 0 END;
+        -- That is NULL before the first start, negative after an idle period, and too large if the clock was set back.
+        _used := CASE WHEN _used BETWEEN 0 AND _burst THEN _used ELSE 0 END;
 
         _gate.rate := _rate;
-        _gate.rate_used_to := _now + interval_of_micros(div(_used * _new_interval, _interval));
-        _gate.capacity := least(_gate.capacity, div(_size - _used, _interval));
-        IF _used + _interval > _size THEN
+        _gate.rate_used_to := _now + interval_of_micros(div(_used * _new_interval, _one_start));
+        _gate.capacity := least(_gate.capacity, div(_burst - _used, _one_start));
+        _missing := _used + _one_start - _burst;
+        IF _missing > 0 THEN
             -- Rounded up to a whole millisecond, so that the turns which wait for the same start have the same time.
-            _gate.start_at := greatest(
-                _gate.start_at,
-                date_trunc('milliseconds', _now + interval_of_micros(_used + _interval - _size + 999)));
+            _gate.start_at := greatest(_gate.start_at,
+                                       date_trunc('milliseconds', _now + interval_of_micros(_missing + 999)));
         END IF;
     END IF;
     IF _gate.start_at > _now THEN
@@ -79,10 +85,12 @@ BEGIN
     END IF;
 END $$;
 
+-- The running tasks of a queue. The conditions select the index `tasks_by_lease`, and skip its dead rows.
 CREATE FUNCTION running_tasks(_queue queues) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
     SELECT * FROM tasks WHERE queue = _queue.id AND status_name(status) = 'running' AND lease_until >= _queue.min_time
 $$;
 
+-- Returns what the queue's own limits permit. Here and below, resumptions use no permit.
 CREATE FUNCTION queue_gate(_queue queues) RETURNS gate LANGUAGE plpgsql AS $$
 DECLARE
     _running bigint;
@@ -95,7 +103,7 @@ BEGIN
         SELECT * INTO _state FROM claim_states WHERE queue = _queue.id;
     END IF;
     RETURN gate_of(_queue.concurrency, _running, _queue.rate,
-                   _state.rate_used_to, _state.rate_used_at, _state.rate_interval, NULL);
+                   _state.rate_used_to, _state.rate_used_at, _state.rate_interval, _cooldown_until => NULL);
 END $$;
 
 -- Returns the limits of a task name, or empty limits if it has no row.
@@ -106,6 +114,7 @@ BEGIN
     _limits.name := _name;
 END $$;
 
+-- Returns what the limits and the cooldown of a task name permit.
 CREATE FUNCTION name_gate(_queue queues, _limits limits) RETURNS gate LANGUAGE plpgsql AS $$
 DECLARE
     _running bigint;
@@ -121,55 +130,62 @@ END $$;
 CREATE FUNCTION group_scope(_queue queues, _name text) RETURNS text IMMUTABLE
 RETURN CASE WHEN _queue.declared ?| '{group_concurrency,group_rate}' THEN '' ELSE _name END;
 
+-- Returns what the limits and the cooldown of a group permit for tasks with the name of `_limits`. An operator's
+-- override replaces the declared limit.
 CREATE FUNCTION group_gate(_queue queues, _limits limits, _group text) RETURNS gate LANGUAGE plpgsql AS $$
 DECLARE
     _scope text := group_scope(_queue, _limits.name);
     _declared jsonb := CASE _scope WHEN '' THEN _queue.declared ELSE _limits.declared END;
     _concurrency bigint := _declared ->> 'group_concurrency';
     _rate jsonb := _declared -> 'group_rate';
-    _own group_overrides;
+    _override group_overrides;
     _state group_states;
     _running bigint;
 BEGIN
-    SELECT * INTO _own FROM group_overrides WHERE queue = _limits.queue AND group_name = _group;
-    IF _own.pause IS NOT NULL THEN
+    SELECT * INTO _override FROM group_overrides WHERE queue = _limits.queue AND group_name = _group;
+    IF _override.pause IS NOT NULL THEN
         _concurrency := 0;
     ELSIF FOUND THEN
-        -- An override replaces the declared limit, and -1 lifts it. The empty name stands for all tasks.
-        _concurrency := nullif(coalesce(_own.concurrency -> _scope, _own.concurrency -> '',
-                                        to_jsonb(_concurrency)), '-1');
+        -- The override for this scope comes first, then the one for all tasks, which has the empty name.
+        _concurrency := coalesce((_override.concurrency -> _scope)::bigint, (_override.concurrency -> '')::bigint,
+                                 _concurrency);
+        _rate := coalesce(_override.rates -> _scope, _override.rates -> '', _rate);
+        -- -1 lifts a limit.
+        _concurrency := nullif(_concurrency, -1);
+        _rate := nullif(_rate, '-1');
         -- An operator's limit counts whole batches. A task with batches cannot declare `group_concurrency`.
         _concurrency := _concurrency * coalesce((_declared ->> 'batch_size')::bigint, 1);
-        _rate := nullif(coalesce(_own.rates -> _scope, _own.rates -> '', _rate), '-1');
     END IF;
 
     IF _concurrency IS NOT NULL THEN
         SELECT count(*) INTO _running FROM tasks
         WHERE queue = _limits.queue AND status = 'running' AND has_group AND NOT is_resumption AND group_name = _group
-          AND _scope IN ('', name) AND coalesce(lease_until, 'infinity') >= _queue.min_time;
+          AND (_scope = '' OR name = _scope) AND coalesce(lease_until, 'infinity') >= _queue.min_time;
     END IF;
     SELECT * INTO _state FROM group_states WHERE (queue, group_name, scope) = (_limits.queue, _group, _scope);
     RETURN gate_of(_concurrency, _running, _rate,
                    _state.rate_used_to, _state.rate_used_at, _state.rate_interval, _state.cooldown_until);
 END $$;
 
--- Lets no task of the same group start for a while, or none with the same name if the task has no group.
+-- Lets no task of the same group start for a while, or none with the same name if the task has no group. It never
+-- shortens a cooldown.
 CREATE FUNCTION start_cooldown(_task tasks, _until timestamptz) RETURNS void LANGUAGE plpgsql AS $$
-DECLARE
-    _scope text := CASE WHEN _task.group_name <> '' THEN group_scope(read_queue(_task.queue), _task.name) END;
 BEGIN
-    IF _task.group_name = '' THEN
+    IF NOT _task.has_group THEN
         INSERT INTO limits AS old (queue, name, cooldown_until, cooldown_length)
         VALUES (_task.queue, _task.name, _until, _until - clock())
         ON CONFLICT (queue, name) DO UPDATE SET cooldown_until = _until, cooldown_length = excluded.cooldown_length
-        WHERE (old.cooldown_until < _until) IS NOT FALSE;
+        WHERE old.cooldown_until IS NULL OR old.cooldown_until < _until;
         PERFORM rules_changed(_task.queue);
-    ELSIF NOT EXISTS (SELECT FROM group_states WHERE queue = _task.queue AND group_name = _task.group_name
-                                                 AND scope = _scope AND cooldown_until >= _until) THEN
-        INSERT INTO group_states (queue, group_name, scope, cooldown_until, cooldown_length)
-        VALUES (_task.queue, _task.group_name, _scope, _until, _until - clock())
-        ON CONFLICT (queue, group_name, scope) DO UPDATE
-        SET cooldown_until = _until, cooldown_length = excluded.cooldown_length;
+        RETURN;
+    END IF;
+
+    INSERT INTO group_states AS old (queue, group_name, scope, cooldown_until, cooldown_length)
+    VALUES (_task.queue, _task.group_name, group_scope(read_queue(_task.queue), _task.name), _until, _until - clock())
+    ON CONFLICT (queue, group_name, scope) DO UPDATE
+    SET cooldown_until = _until, cooldown_length = excluded.cooldown_length
+    WHERE old.cooldown_until IS NULL OR old.cooldown_until < _until;
+    IF FOUND THEN
         PERFORM recheck_turns(_task.queue, _task.group_name);
     END IF;
 END $$;

@@ -96,16 +96,16 @@ BEGIN
     END IF;
 END $$;
 
--- Suspends a workflow. If a result or a signal has arrived since its worker read the history, it is due at once
--- instead. `_failure` is NULL unless a backoff begins.
+-- Applies a `Suspension`, and returns the workflow's new status. If a result or a signal has arrived since its worker
+-- read the history, it is due at once instead. `_failure` is NULL unless a backoff begins.
 CREATE FUNCTION suspend(_task tasks, _suspension jsonb, _failure jsonb) RETURNS status LANGUAGE plpgsql AS $$
 DECLARE
-    _own workflows := workflow_of(_task.id);
-    _is_up_to_date boolean := (coalesce(_own.wakes, 0), coalesce(_own.writes, 0))
-                              = ((_suspension -> 'wakes')::bigint, (_suspension -> 'writes')::bigint);
+    _own workflows := workflow_of(_task.id);  -- it has no row before its first write
+    _is_up_to_date boolean := coalesce(_own.wakes, 0) = (_suspension -> 'wakes')::bigint
+                              AND coalesce(_own.writes, 0) = (_suspension -> 'writes')::bigint;
     _timer timestamptz := coalesce(from_millis((_suspension -> 'until')::bigint), 'infinity');
     _due_at timestamptz := CASE WHEN _is_up_to_date THEN greatest(_timer, clock()) ELSE clock() END;
-    _kind text := _suspension ->> 'kind';
+    _kind text := _suspension ->> 'kind';  -- see `SuspensionKind`
     _status status;
 BEGIN
     _task.is_reclaimed := false;
@@ -116,24 +116,29 @@ BEGIN
         _task.failing_since := NULL;
         _status := delay(_task, 'waiting', _due_at, 'suspended');
     ELSIF _kind = 'backoff' THEN
+        -- An inline step waits for its retry.
         IF _failure IS NULL THEN
+            -- The workflow was only resumed during that wait, so this attempt does not count.
             _task.attempt := greatest(_task.attempt - 1, 1);
         ELSE
             _task := add_failure(_task, _failure);
         END IF;
         _task.failing_since := least(_task.failing_since, clock());
         _status := delay(_task, 'retrying', _due_at, 'retry_scheduled');
-    ELSIF NOT _is_up_to_date THEN
-        _status := set_status(_task, 'queued', 'released');
+    ELSIF _is_up_to_date THEN
+        -- It yields: an inline step needs a slot, so it waits among the ordinary tasks.
+        _status := set_status(_task, 'queued', 'released', _level => level_of(_task.priority));
     ELSE
-        _status := set_status(_task, 'queued', 'released', level_of(_task.priority));
+        -- It would yield, but must first read what has arrived, as a resumption.
+        _status := set_status(_task, 'queued', 'released');
     END IF;
 
     IF _is_up_to_date THEN
-        -- A workflow that has yielded has no due time, so it has no `resume_at` yet.
+        -- `set_status` has set `resume_at`, unless the workflow has yielded. Without `waits_for`, a signal or the end
+        -- of a step does not wake it.
         UPDATE workflows
         SET resume_at = coalesce(resume_at, nullif(_due_at, 'infinity')),
-            waits_for = CASE WHEN _kind <> 'yield_until_timer' THEN _suspension ->> 'waits_for' END
+            waits_for = CASE WHEN _kind = 'yield_until_timer' THEN NULL ELSE _suspension ->> 'waits_for' END
         WHERE task = _task.id;
         PERFORM note_work(_task.queue, 'resumptions') WHERE _due_at < 'infinity';
     END IF;

@@ -1,16 +1,18 @@
 -- Unique keys that merge calls. A key has at most two unfinished tasks: one that has started, and its *successor*.
 -- `TaskStore::enqueue` and `TaskStore::settle` state the rules.
 
--- Returns the longest backoff if the next attempt has other arguments: 1, 2, 4, .. up to 60 seconds. Otherwise returns
--- NULL.
+-- Returns the longest backoff after a failure if the next attempt has other arguments, or secrets that may differ: 1,
+-- 2, 4, .. up to 60 seconds. Otherwise returns NULL, and the usual backoff applies.
 CREATE FUNCTION max_backoff(_failed tasks, _payload_hash bigint, _has_secrets boolean) RETURNS interval IMMUTABLE
 RETURN CASE WHEN _has_secrets OR _payload_hash <> _failed.payload_hash
             THEN least(2 ^ least(_failed.attempt - 1, 6), 60) * interval '1 s' END;
 
--- Returns the limit that leaves `_count` attempts after those that are used. NULL is unlimited.
+-- Raises a limit of attempts, if necessary, so that `_count` are left after the `_used` ones. NULL is unlimited, and so
+-- is a limit that reaches `max_counter`.
 CREATE FUNCTION allow_attempts(_limit bigint, _used bigint, _count bigint) RETURNS bigint IMMUTABLE STRICT
 RETURN nullif(least(greatest(_limit, _used + _count), max_counter()), max_counter());
 
+-- Gives a task another time to live, unless its own ends later. NULL is unlimited. The caller saves it.
 CREATE FUNCTION extend_ttl(INOUT _task tasks, _ttl_ms bigint, _expires_at timestamptz) LANGUAGE plpgsql AS $$
 BEGIN
     IF coalesce(_expires_at, 'infinity') >= _task.expires_at THEN
@@ -26,9 +28,11 @@ RETURN CASE WHEN _task.status <> 'delayed' THEN _now
             WHEN _task.expires_at <= _task.due_at THEN 'infinity'
             ELSE greatest(_task.due_at, _now) END;
 
+-- Like `delay`, but writes an event only if the status changes.
 CREATE FUNCTION reschedule(_task tasks, _status status, _due_at timestamptz) RETURNS status
 RETURN delay(_task, _status, _due_at, CASE WHEN _status <> _task.status THEN 'retry_scheduled' END);
 
+-- Gives a task the options of a later call. Its time to live, attempts, retention and priority can only grow.
 CREATE FUNCTION adopt_options(INOUT _task tasks, _call call) LANGUAGE plpgsql AS $$
 BEGIN
     _task := extend_ttl(_task, _call.ttl_ms, expiry_of(_call, clock()));
@@ -54,6 +58,9 @@ DECLARE
     _latest_due timestamptz := coalesce(_task.enqueued_at + millis(_call.max_wait_ms), _own_due);
     _due timestamptz := greatest(_now, least(due_time(_call, _now), _latest_due));
     _max_backoff interval := max_backoff(_task, _call.payload_hash, _call.has_secrets);
+    _asks_for_later_instant boolean := _call.due_at_ms > to_millis(_now);
+    _may_move boolean := NOT _task.is_suspect AND _task.status <> 'retrying';
+    -- A queued task moves to another lane if its priority or its group changes.
     _needs_position boolean := _task.level >= front_level()
         AND (_call.priority > _task.priority OR coalesce(_call.group_name, '') <> _task.group_name);
 BEGIN
@@ -63,6 +70,7 @@ BEGIN
         PERFORM drop_checkpoint(_task);
     END IF;
     IF _task.status = 'retrying' AND _max_backoff IS NOT NULL THEN
+        -- Other arguments may well succeed, so the backoff is shortened.
         _task.due_at := least(_task.due_at,
                               greatest(least(_task.waiting_since, _now) + _max_backoff, due_time(_call, _now)));
         PERFORM note_work(_task.queue);
@@ -72,11 +80,11 @@ BEGIN
     END IF;
     _task := adopt_options(_task, _call);
 
-    IF _call.due_at_ms > to_millis(_now) AND NOT _continues THEN
+    IF _asks_for_later_instant AND NOT _continues THEN
         _task.due_is_absolute := true;
         _task.failing_since := NULL;
         PERFORM reschedule(_task, 'delayed', due_time(_call, _now));
-    ELSIF _due <> _own_due AND NOT _continues AND NOT _task.is_suspect AND _task.status <> 'retrying' THEN
+    ELSIF _due <> _own_due AND _may_move AND NOT _continues THEN
         _task.due_is_absolute := _call.due_at_ms IS NOT NULL;
         PERFORM reschedule(_task, 'delayed', _due);
     ELSIF _needs_position THEN
@@ -130,14 +138,16 @@ BEGIN
     RETURN json_build_object('owner', _last.public_id, 'other_arguments', false, 'in_progress', false);
 END $$;
 
--- Returns the task that takes over from a running one whose attempt has not succeeded, if there is one.
+-- Returns the task that takes over from a running one whose attempt has not succeeded, or NULL if none does.
 CREATE FUNCTION successor_of(_task tasks, _would_run_again boolean) RETURNS tasks LANGUAGE plpgsql AS $$
 DECLARE
     _successor tasks;
 BEGIN
+    -- A workflow that has started, or has received a signal, is never replaced.
     IF _task.ordering = 'merge' AND (workflow_of(_task.id)).task IS NULL THEN
         _successor := lock_task(last_in_order(_task.queue, 'merge', _task.unique_key, _task.name));
     END IF;
+    -- Without a successor, the last task with the key is the running one itself.
     IF _successor.id IS NULL OR _successor.status >= 'queued' THEN
         RETURN NULL;
     ELSIF has_expired(_successor) THEN
@@ -146,20 +156,21 @@ BEGIN
         PERFORM finish(_successor, 'expired');
         RETURN NULL;
     ELSIF _would_run_again AND _task.has_checkpoint AND _task.payload_hash = _successor.payload_hash THEN
-        -- The task continues, with the newer secrets.
+        -- The arguments are equal, so the task continues from its checkpoint, with the newer secrets.
         UPDATE tasks SET payload = _successor.payload WHERE id = _task.id;
         RETURN NULL;
     END IF;
     RETURN _successor;
 END $$;
 
--- Ends a task whose attempt has not succeeded. Its successor inherits the failure, the crash count and the backoff.
--- `_due_at` is when the task itself would have run again.
+-- Cancels a task whose attempt has not succeeded, in favour of its successor. That inherits the failure, the crash
+-- count and the backoff. `_outcome` is that of the settlement, or 'lost'. `_due_at` is when the task would have run
+-- again.
 CREATE FUNCTION supersede(_task tasks, _successor tasks, _outcome text, _failure jsonb, _due_at timestamptz)
 RETURNS status LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
-    _own_due timestamptz := own_due_time(_successor, _now);
+    _successor_due timestamptz := own_due_time(_successor, _now);
     _max_backoff interval := max_backoff(_task, _successor.payload_hash, _successor.has_secrets);
 BEGIN
     _successor.priority := greatest(_successor.priority, _task.priority);
@@ -168,7 +179,8 @@ BEGIN
         _task := add_failure(_task, _failure);
         _successor := add_failure(_successor, _failure);
     END IF;
-    IF _own_due > _now AND _successor.due_is_absolute THEN
+    IF _successor.due_is_absolute AND _successor_due > _now THEN
+        -- Its caller has asked for a later instant, which it keeps.
         PERFORM save(_successor);
         RETURN finish_as_superseded(_task, _successor.public_id);
     END IF;
@@ -183,11 +195,18 @@ BEGIN
     IF _outcome = 'lost' AND _task.crashes > 1 THEN
         PERFORM make_ready(_successor, 'queued', _level => suspect_level());
     ELSIF _outcome = 'retry' THEN
+        -- It continues the attempt numbers, but gets all its own attempts.
         _successor.attempt := _task.attempt;
+        _successor.max_attempts := allow_attempts(_successor.max_attempts,
+                                                  _used => _task.attempt, _count => _successor.max_attempts);
         _successor.due_is_absolute := false;
-        _successor.max_attempts := allow_attempts(_successor.max_attempts, _task.attempt, _successor.max_attempts);
-        PERFORM reschedule(_successor, 'retrying', least(_due_at, timestamptz_larger(_now + _max_backoff, _own_due)));
-    ELSIF greatest(_due_at, _now) < _own_due THEN
+        IF _max_backoff IS NOT NULL THEN
+            -- Other arguments may well succeed, so they wait for a shorter backoff, or for their own delay.
+            _due_at := least(_due_at, greatest(_now + _max_backoff, _successor_due));
+        END IF;
+        PERFORM reschedule(_successor, 'retrying', _due_at);
+    ELSIF _successor_due > greatest(_due_at, _now) THEN
+        -- The task would have run sooner than the successor's delay ends.
         PERFORM reschedule(_successor, 'delayed', _due_at);
     ELSE
         PERFORM save(_successor);

@@ -115,9 +115,8 @@ BEGIN
 END $$;
 
 CREATE FUNCTION items_set_aside() RETURNS TABLE (message text, remedy text) LANGUAGE sql AS $$
-    SELECT format('queue %s has set work aside, because it could not %s %s: %s', queues.name, chore.kind,
-                  coalesce('task ' || coalesce(request.task, task.public_id), request.body #>> '{audit,target}',
-                           'the tasks with ' || coalesce(request.group_name, request.unique_key), 'its tables'),
+    SELECT format('queue %s has set work aside, because it could not %s %s: %s',
+                  queues.name, chore.kind, describe_items(items),
                   coalesce(error, 'an earlier call for the same task, key or group had failed')),
            concat(format('remove the cause; workers try again in %s s, '
                          'or at once after UPDATE %I.failed_chores SET retry_at = now()',

@@ -2,7 +2,8 @@
 -- times, so they never wait behind other tasks.
 
 -- Call this whenever the status or the due time of a started workflow has changed. That also ends its suspension or its
--- attempt. A cancelled workflow that is due gets the time '-infinity', so that a paused queue finds it, too.
+-- attempt. Its `resume_at` becomes its due time, or NULL if it has none. If it is cancelled and due, that is
+-- '-infinity' instead, which even a paused queue looks for.
 CREATE FUNCTION track_resumption(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     UPDATE workflows
@@ -10,19 +11,23 @@ BEGIN
         resume_at = CASE WHEN _task.cancel_reason IS NOT NULL AND _task.due_at <= clock() THEN '-infinity'
                          ELSE nullif(_task.due_at, 'infinity') END
     WHERE task = _task.id;
+    -- It has a due time, or is queued as a resumption.
     IF _task.due_at < 'infinity' OR _task.level < suspect_level() THEN
         PERFORM note_work(_task.queue, 'resumptions');
     END IF;
 END $$;
 
--- Returns the first queued resumptions. In a paused queue, only cancelled workflows resume.
+-- Returns the ids of the first queued resumptions, those of cancelled workflows before the others. In a paused queue,
+-- the levels end with theirs.
 CREATE FUNCTION ready_resumptions(_queue queues, _count int) RETURNS SETOF bigint LANGUAGE sql STABLE AS $$
-    SELECT id FROM generate_series(first_level(), resumption_level(_is_cancelled => _queue.pause IS NOT NULL)) AS own,
-                   unnest('{false,true}'::boolean[]) AS grouped, LATERAL (
-        SELECT id, position FROM queued_at(_queue, own, grouped) ORDER BY position LIMIT _count) AS first
-    ORDER BY own, position LIMIT _count
+    SELECT id
+    FROM generate_series(first_level(), resumption_level(_is_cancelled => _queue.pause IS NOT NULL)) AS own_level,
+         unnest('{false,true}'::boolean[]) AS has_group, LATERAL (
+        SELECT id, position FROM queued_at(_queue, own_level, has_group) ORDER BY position LIMIT _count) AS first
+    ORDER BY own_level, position LIMIT _count
 $$;
 
+-- The cancelled workflows that are due, see `track_resumption`.
 CREATE FUNCTION cancelled_workflows_due(_queue queues) RETURNS SETOF workflows LANGUAGE sql STABLE AS $$
     SELECT * FROM workflows
     WHERE queue = _queue.id AND resume_at = '-infinity' AND NOT is_set_aside(_queue, task) ORDER BY task
@@ -34,6 +39,8 @@ CREATE FUNCTION workflows_due(_queue queues, _until timestamptz) RETURNS SETOF w
     AND NOT is_set_aside(_queue, task) ORDER BY resume_at, task
 $$;
 
+-- Returns when a claim of resumptions has work, or NULL for never. Like `next_timer`, it returns the `horizon` if it
+-- finds nothing before that.
 CREATE FUNCTION next_resumption(_queue queues) RETURNS timestamptz LANGUAGE plpgsql AS $$
 DECLARE
     _horizon timestamptz := horizon(_queue, clock());
@@ -49,14 +56,15 @@ END $$;
 -- Promotes the due workflows, and starts the first ones. One that this worker does not know joins the ordinary tasks.
 CREATE FUNCTION start_resumptions(INOUT _claim claim, _queue queues) LANGUAGE plpgsql AS $$
 DECLARE
+    -- In a paused queue, only cancelled workflows resume.
     _due_by timestamptz := CASE WHEN _queue.pause IS NULL THEN clock() ELSE '-infinity' END;
+    _due bigint[] := ARRAY(SELECT task FROM cancelled_workflows_due(_queue)
+                           UNION ALL SELECT task FROM workflows_due(_queue, _due_by) LIMIT batch_size());
     _id bigint;
     _task tasks;
     _ids bigint[];
 BEGIN
-    PERFORM do_chores(_queue, chore_for_each('promote', ARRAY(
-        SELECT task FROM cancelled_workflows_due(_queue)
-        UNION ALL SELECT task FROM workflows_due(_queue, _due_by) LIMIT batch_size())));
+    PERFORM do_chores(_queue, chore_for_each('promote', _due));
     FOR _id IN SELECT * FROM ready_resumptions(_queue, _claim.slots) LOOP
         EXIT WHEN _claim.bytes_left <= 0 OR is_overdue();
         _task := lock_task(_id);
@@ -71,34 +79,36 @@ BEGIN
     _claim := start_tasks(_claim, _ids);
 END $$;
 
+-- `TaskStore::claim` for resumptions. It takes the queue's lock only if it has work.
 CREATE FUNCTION claim_resumptions(_queue queues, _request jsonb, _events_to_keep bigint, _has_requests_left boolean)
 RETURNS reply LANGUAGE plpgsql AS $$
 DECLARE
     _claim claim := new_claim(_queue.id, _request, _has_requests_left, _is_for_resumptions => true);
-    _report claim_report;
-    _next timestamptz;
-    _result record;
+    _may_have_lost_reply boolean := _claim.owned_leases IS NOT NULL;
+    _next timestamptz;  -- NULL if no workflow will be due
 BEGIN
     IF clock_was_set_back(_queue.id) THEN
+        -- The cleanup corrects the due times.
         PERFORM clean_up(_queue.id, _events_to_keep);
     END IF;
     _next := next_resumption(_queue);
-    IF _next <= clock() OR _claim.owned_leases IS NOT NULL THEN
+    IF _next <= clock() OR _may_have_lost_reply THEN
         _queue := lock_queue(_queue.id);
-        IF _claim.owned_leases IS NOT NULL THEN
-            _result := redeliver(_claim, _queue);
-            _claim := _result._claim;
-            _report.more := _result._more;
+        IF _may_have_lost_reply THEN
+            _claim := redeliver(_claim, _queue);
         END IF;
         _claim := start_resumptions(_claim, _queue);
         _next := next_resumption(_queue);
         -- Other workers need no notification of workflows that this claim has promoted and then taken.
-        IF (_next <= clock()) IS NOT TRUE THEN
+        IF _next IS NULL OR _next > clock() THEN
             PERFORM forget_work(_queue.id, 'resumptions');
         END IF;
     END IF;
-    _report.next_due_ms := millis_until(_next);
-    _report.more := (_report.more OR _report.next_due_ms = 0) IS TRUE;
-    _report.paused := _queue.pause IS NOT NULL AND NOT _report.more;
-    RETURN claim_reply(_queue, _claim, _report);
+
+    _claim.report.next_due_ms := millis_until(_next);
+    IF (_claim.report).next_due_ms = 0 THEN
+        _claim.report.more := true;
+    END IF;
+    _claim.report.paused := _queue.pause IS NOT NULL AND (_claim.report).more IS NOT TRUE;
+    RETURN claim_reply(_queue, _claim);
 END $$;

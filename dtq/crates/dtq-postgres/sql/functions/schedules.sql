@@ -1,50 +1,77 @@
 -- Recurring tasks. Workers compute the times of runs, and the store applies each run once. The caller holds the lock of
 -- the queue.
+--
+-- A schedule is either declared by workers, in their code, or added by a client. In its row, NULL means:
+--
+--   `declared_until`  a client has added it
+--   `next_at`         no worker has computed its next run yet, or there is none
+--   `check_at`        no claim needs to look at it, because it is paused or has no further run
+--
+-- A change gives the schedule a new `revision`, so that a run which was computed before it is refused.
 
 -- Returns true if a live worker has the schedule in its code.
 CREATE FUNCTION is_declared(_schedule schedules) RETURNS boolean RETURN (_schedule.declared_until > clock()) IS TRUE;
 
--- Returns the text that `read_schedule` parses in Rust.
-CREATE FUNCTION describe_schedule(_schedule schedules) RETURNS bytea
-RETURN convert_to(format(E'%s\n%s\n', json_build_object(
-    'name', _schedule.name, 'revision', _schedule.revision, 'paused', _schedule.paused,
-    'in_code', _schedule.declared_until IS NOT NULL, 'declared', is_declared(_schedule) AND NOT _schedule.is_suspended,
-    'since', to_millis(_schedule.since), 'next', to_millis(_schedule.next_at), 'last', to_millis(_schedule.last_at),
-    'last_task', _schedule.last_task, 'enqueued', _schedule.enqueued, 'skipped', _schedule.skipped
-), _schedule.spec), 'UTF8') || _schedule.payload;
+-- Returns the text that `read_schedule` parses in Rust: the state as JSON, the definition and the payload, separated by
+-- line breaks.
+CREATE FUNCTION describe_schedule(_schedule schedules) RETURNS bytea LANGUAGE plpgsql AS $$
+DECLARE
+    _state json := json_build_object(
+        'name', _schedule.name, 'revision', _schedule.revision, 'paused', _schedule.paused,
+        'in_code', _schedule.declared_until IS NOT NULL,
+        'declared', is_declared(_schedule) AND NOT _schedule.is_suspended,
+        'since', to_millis(_schedule.since), 'next', to_millis(_schedule.next_at), 'last', to_millis(_schedule.last_at),
+        'last_task', _schedule.last_task, 'enqueued', _schedule.enqueued, 'skipped', _schedule.skipped);
+BEGIN
+    RETURN convert_to(format(E'%s\n%s\n', _state, _schedule.spec), 'UTF8') || _schedule.payload;
+END $$;
 
--- `_select` is the kind of a `ScheduleQuery`.
+-- Answers a `ScheduleQuery`: the schedule with `_name`, a page of those after it, or a page of those that are due
+-- first.
 CREATE FUNCTION list_schedules(_queue int, _select text, _name text) RETURNS reply LANGUAGE plpgsql STABLE AS $$
 DECLARE
-    _page schedules[] := CASE _select
-        WHEN 'named' THEN ARRAY(SELECT schedules FROM schedules WHERE queue = _queue AND name = _name)
-        WHEN 'after' THEN ARRAY(SELECT schedules FROM schedules
-                                WHERE queue = _queue AND name > _name ORDER BY name LIMIT schedules_per_page())
-        ELSE ARRAY(SELECT schedules FROM schedules WHERE queue = _queue AND check_at IS NOT NULL
-                   ORDER BY check_at, name LIMIT schedules_per_page()) END;
+    _page schedules[];
+    _continue_after text;  -- NULL unless the page is full
 BEGIN
-    RETURN (json_build_object('now', to_millis(clock()), 'last', _page[schedules_per_page()].name),
+    IF _select = 'named' THEN
+        _page := ARRAY(SELECT schedules FROM schedules WHERE queue = _queue AND name = _name);
+    ELSIF _select = 'after' THEN
+        _page := ARRAY(SELECT schedules FROM schedules WHERE queue = _queue AND name > _name
+                       ORDER BY name LIMIT schedules_per_page());
+    ELSE
+        _page := ARRAY(SELECT schedules FROM schedules WHERE queue = _queue AND check_at IS NOT NULL
+                       ORDER BY check_at, name LIMIT schedules_per_page());
+    END IF;
+    _continue_after := _page[schedules_per_page()].name;
+    RETURN (json_build_object('now', to_millis(clock()), 'last', _continue_after),
             ARRAY(SELECT describe_schedule(own) FROM unnest(_page) AS own))::reply;
 END $$;
 
+-- Returns a schedule. All its fields are NULL if there is none with this name.
 CREATE FUNCTION find_schedule(_queue int, _name text, OUT _schedule schedules) LANGUAGE plpgsql STABLE AS $$
 BEGIN
     SELECT * INTO _schedule FROM schedules WHERE queue = _queue AND name = _name;
 END $$;
 
--- Makes the next claim compute the next run: from now, or with `_keeps_due_runs` from the time up to which all runs
--- have been handled. `next_at` is NULL until a worker has computed it.
+-- Makes the next claim compute the schedule's next run, which is the first one after `since`. That is normally the
+-- present. With `_keeps_due_runs`, it is the time up to which all runs have been handled, so that none is lost.
 CREATE FUNCTION restart_schedule(_queue int, _name text, _keeps_due_runs boolean) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    _now timestamptz := clock();
+    _old schedules := find_schedule(_queue, _name);
+    -- Until a next run has been computed, no run after `since` has been handled.
+    _handled_until timestamptz := coalesce(_old.next_at - millis(1), _old.since);
 BEGIN
     UPDATE schedules
-    SET since = CASE WHEN _keeps_due_runs THEN least(coalesce(next_at - millis(1), since), clock()) ELSE clock() END,
-        revision = nextval('numbers'), planned_at = clock(), next_at = NULL,
-        check_at = CASE WHEN NOT paused THEN clock() END
+    SET since = CASE WHEN _keeps_due_runs THEN least(_handled_until, _now) ELSE _now END,
+        revision = nextval('numbers'), planned_at = _now, next_at = NULL,
+        check_at = CASE WHEN paused THEN NULL ELSE _now END
     WHERE queue = _queue AND name = _name;
     PERFORM note_work(_queue);
 END $$;
 
--- Stores a new or changed definition.
+-- Stores a new or changed definition, and restarts the schedule. It belongs to a client until `declare_schedule` sets
+-- `declared_until`.
 CREATE FUNCTION store_schedule(_queue int, _name text, _spec text, _payload bytea) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     INSERT INTO schedules (queue, name, spec, payload, since, planned_at)
@@ -54,28 +81,34 @@ BEGIN
     PERFORM restart_schedule(_queue, _name, _keeps_due_runs => true);
 END $$;
 
--- Returns the name of a `DeclareOutcome`. manifests.sql explains `_stamp`. A schedule without `declared_until` belongs
--- to a client.
+-- Stores or renews a schedule that a worker has in its code. Returns the name of a `DeclareOutcome`.
+--
+-- If live workers disagree, the one with the later `_stamp` wins (manifests.sql). A worker has no stamp in its first
+-- declaration, so NULL is the latest of all.
 CREATE FUNCTION declare_schedule(_queue int, _name text, _spec text, _payload bytea, _stamp timestamptz) RETURNS text
 LANGUAGE plpgsql AS $$
 DECLARE
     _old schedules := find_schedule(_queue, _name);
-    _old_stamp timestamptz := CASE WHEN is_declared(_old) THEN _old.stamp END;
+    _exists boolean := _old.name IS NOT NULL;
+    _is_from_client boolean := _exists AND _old.declared_until IS NULL;
+    _is_unchanged boolean := _exists AND _old.spec = _spec;
+    _old_stamp timestamptz := CASE WHEN is_declared(_old) THEN _old.stamp END;  -- NULL if no live worker declares it
+    _has_newer_worker boolean := (_old_stamp >= _stamp) IS TRUE;
 BEGIN
-    IF _old.name IS NOT NULL AND _old.declared_until IS NULL THEN
+    IF _is_from_client THEN
         RETURN 'taken';
-    ELSIF _old.spec = _spec THEN
-        -- The runs of a suspended schedule were missed, as if no worker had been running.
-        IF _old.is_suspended THEN
-            PERFORM note_work(_queue);
-        END IF;
-        UPDATE schedules SET is_suspended = false, check_at = CASE WHEN NOT paused THEN coalesce(next_at, clock()) END
-        WHERE queue = _queue AND name = _name AND is_suspended;
-    ELSIF _old_stamp >= _stamp THEN
+    ELSIF NOT _is_unchanged AND _has_newer_worker THEN
         RETURN 'outdated';
-    ELSE
+    ELSIF NOT _is_unchanged THEN
         PERFORM store_schedule(_queue, _name, _spec, _payload);
+    ELSIF _old.is_suspended THEN
+        -- It keeps its next run, so its runs since then count as missed, as if no worker had been running.
+        UPDATE schedules
+        SET is_suspended = false, check_at = CASE WHEN paused THEN NULL ELSE coalesce(next_at, clock()) END
+        WHERE queue = _queue AND name = _name;
+        PERFORM note_work(_queue);
     END IF;
+    -- Equal arguments can have another payload, for example after a secret was encrypted with a new key.
     UPDATE schedules
     SET payload = _payload, declared_until = clock() + declaration_ttl(),
         stamp = greatest(_old_stamp, coalesce(_stamp, clock()))
@@ -83,20 +116,27 @@ BEGIN
     RETURN 'stored';
 END $$;
 
--- Returns the name of a `ScheduleOutcome`.
+-- Adds, changes, pauses, resumes or removes a schedule for a client. Returns the name of a `ScheduleOutcome`.
+--
+-- A schedule in the code of a live worker can only be paused and resumed. Once no worker declares it, a client may
+-- replace or remove it.
 CREATE FUNCTION change_schedule(_queue queues, _request jsonb, _payload bytea) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
     _action text := _request ->> 'action';
     _name text := _request ->> 'name';
-    _spec text := _request #>> '{schedule,spec}';
+    _spec text := _request #>> '{schedule,spec}';  -- only for `add` and `change`
     _old schedules := find_schedule(_queue.id, _name);
-    _is_from_client boolean := _old.name IS NOT NULL AND _old.declared_until IS NULL;
+    _exists boolean := _old.name IS NOT NULL;
+    _is_from_client boolean := _exists AND _old.declared_until IS NULL;
+    _changes_nothing boolean := CASE _action
+        WHEN 'pause' THEN _old.paused
+        WHEN 'resume' THEN NOT _old.paused
+        WHEN 'remove' THEN false
+        ELSE _is_from_client AND _old.spec = _spec END;
 BEGIN
-    IF _old.name IS NULL AND _action <> 'add' THEN
+    IF NOT _exists AND _action <> 'add' THEN
         RETURN 'not_found';
-    ELSIF _is_from_client AND _old.spec = _spec THEN
-        RETURN 'done';
-    ELSIF (_action = 'pause' AND _old.paused) OR (_action = 'resume' AND NOT _old.paused) THEN
+    ELSIF _changes_nothing THEN
         RETURN 'done';
     ELSIF _action = 'add' AND (_is_from_client OR is_declared(_old)) THEN
         RETURN 'exists';
@@ -105,13 +145,18 @@ BEGIN
     END IF;
 
     CASE _action
-        WHEN 'add', 'change' THEN
+        WHEN 'add' THEN
             PERFORM store_schedule(_queue.id, _name, _spec, _payload);
+            -- It may replace one that no worker declares any more, whose due runs and counts it must not inherit.
             UPDATE schedules SET since = clock(), last_at = NULL, last_task = NULL, enqueued = 0, skipped = 0
-            WHERE queue = _queue.id AND name = _name AND _action = 'add';
+            WHERE queue = _queue.id AND name = _name;
+        WHEN 'change' THEN
+            PERFORM store_schedule(_queue.id, _name, _spec, _payload);
         WHEN 'pause' THEN
+            -- A suspended schedule is still deleted at `check_at`.
             UPDATE schedules
-            SET paused = true, revision = nextval('numbers'), check_at = CASE WHEN is_suspended THEN check_at END
+            SET paused = true, revision = nextval('numbers'),
+                check_at = CASE WHEN is_suspended THEN check_at ELSE NULL END
             WHERE queue = _queue.id AND name = _name;
         WHEN 'resume' THEN
             UPDATE schedules SET paused = false WHERE queue = _queue.id AND name = _name;
@@ -125,8 +170,8 @@ BEGIN
     RETURN 'done';
 END $$;
 
--- Returns the due schedules, and hides them from other claims for a moment. A schedule that no worker declares any more
--- is suspended instead, and deleted later.
+-- Returns the due schedules, or NULL if there are none, and hides them from other claims for a moment. A schedule that
+-- no worker declares any more is suspended instead, and deleted when it is due again.
 CREATE FUNCTION take_due_schedules(_queue int, OUT _due schedules[]) LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
@@ -138,7 +183,7 @@ BEGIN
     LOOP
         IF _own.is_suspended THEN
             DELETE FROM schedules WHERE queue = _queue AND name = _own.name;
-        ELSIF _own.declared_until <= _now THEN
+        ELSIF _own.declared_until IS NOT NULL AND _own.declared_until <= _now THEN
             UPDATE schedules SET is_suspended = true, check_at = _now + undeclared_retention()
             WHERE queue = _queue AND name = _own.name;
         ELSE
@@ -151,14 +196,18 @@ BEGIN
     END LOOP;
 END $$;
 
+-- Returns true if a later run of the task's schedule replaces its retries. A requeued task and a started workflow keep
+-- theirs.
 CREATE FUNCTION yields_to_later_runs(_task tasks) RETURNS boolean IMMUTABLE
 RETURN _task.schedule IS NOT NULL AND _task.requeues = 0 AND NOT _task.workflow_started;
 
--- Returns the later run of a task's schedule that replaces the task's retries, or NULL.
+-- Returns the id of the later run that replaces a task's retries. It is NULL if the task is its schedule's last run, or
+-- keeps its retries.
 CREATE FUNCTION later_run(_task tasks) RETURNS text STABLE
 RETURN CASE WHEN yields_to_later_runs(_task)
             THEN nullif((find_schedule(_task.queue, _task.schedule)).last_task, _task.public_id) END;
 
+-- Cancels a failing run in favour of a later one. If that is unfinished, it inherits the time of the first failure.
 CREATE FUNCTION supersede_run(_task tasks, _later text) RETURNS status LANGUAGE plpgsql AS $$
 BEGIN
     UPDATE tasks SET failing_since = least(failing_since, _task.failing_since, clock())
@@ -166,69 +215,102 @@ BEGIN
     RETURN finish_as_superseded(_task, _later);
 END $$;
 
--- Returns true if a queued task waits for a limit, a cooldown or a pause of its group.
-CREATE FUNCTION is_throttled(_queue queues, _task tasks) RETURNS boolean
-RETURN (0 IN ((queue_gate(_queue)).capacity, (name_gate(_queue, limits_of(_queue.id, _task.name))).capacity,
-              CASE WHEN _task.group_name <> ''
-                   THEN (group_gate(_queue, limits_of(_queue.id, _task.name), _task.group_name)).capacity END)) IS TRUE;
+-- Returns true if a limit, a cooldown or a pause of its group keeps a queued task from starting.
+CREATE FUNCTION is_throttled(_queue queues, _task tasks) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    _limits limits := limits_of(_queue.id, _task.name);
+    _capacity bigint := least((queue_gate(_queue)).capacity, (name_gate(_queue, _limits)).capacity);
+BEGIN
+    IF _task.has_group THEN
+        _capacity := least(_capacity, (group_gate(_queue, _limits, _task.group_name)).capacity);
+    END IF;
+    -- It is NULL if there is no limit at all.
+    RETURN (_capacity = 0) IS TRUE;
+END $$;
 
--- Returns the `outcome`, and the `ids` of the new tasks. A run has an `audit` entry if it was requested by hand.
+-- A `ScheduleRun`. Its instants are in milliseconds.
+CREATE TYPE schedule_run AS (
+    name           text,
+    revision       bigint,   -- the worker has computed the run from this revision of the schedule,
+    "from"         bigint,   -- and from this `next_at`
+    next           bigint,   -- the new `next_at`; NULL if there is no further run
+    latest         bigint,   -- the time of the latest due run; NULL if none was due
+    missed         bigint,   -- how many earlier runs get no task
+    count          int,      -- how many copies of `task` to enqueue; 0 if the worker has only computed `next`
+    task           call,
+    skips_overlaps boolean,  -- no task is enqueued while the previous one is unfinished
+    audit          jsonb     -- NULL unless the run was requested by hand
+);
+
+-- Applies a `ScheduleRun`: enqueues its tasks unless they would overlap with the previous one, and stores the time of
+-- the next run. Returns the `outcome`, and the `ids` of the new tasks.
 CREATE FUNCTION run_schedule(_queue queues, _request jsonb, _payload bytea) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
-    _own schedules := find_schedule(_queue.id, _request ->> 'name');
-    _count int := _request -> 'count';
-    _calls call[] := array_fill(jsonb_populate_record(NULL::call, _request -> 'task'), ARRAY[_count]);
-    _payloads bytea[] := array_fill(_payload, ARRAY[_count]);
-    _is_by_hand boolean := _request ? 'audit';
-    _previous tasks := lock_task(id_of(_own.last_task));
-    _yields boolean := _calls[1].schedule IS NOT NULL AND yields_to_later_runs(_previous);
+    _run schedule_run := jsonb_populate_record(NULL::schedule_run, _request);
+    _schedule schedules := find_schedule(_queue.id, _run.name);
+    _is_by_hand boolean := _run.audit IS NOT NULL;
+    _has_changed boolean := (_schedule.revision, _schedule.next_at)
+                            IS DISTINCT FROM (_run.revision, from_millis(_run."from"));
+    _is_inactive boolean := _queue.pause IS NOT NULL OR _schedule.paused OR _schedule.is_suspended;
+    _previous tasks;  -- all fields are NULL if there is none, or if it has been deleted
+    _previous_yields boolean;
+    _replaces_previous boolean;
     _is_skipped boolean := false;
     _ids text[] := '{}';
 BEGIN
-    IF (_own.revision, _own.next_at)
-       IS DISTINCT FROM ((_request -> 'revision')::bigint, from_millis((_request -> 'from')::bigint))
-       OR NOT _is_by_hand AND (_queue.pause IS NOT NULL OR _own.paused OR _own.is_suspended)
-    THEN
+    IF _has_changed OR (_is_inactive AND NOT _is_by_hand) THEN
         RETURN '{"outcome": "stale"}';
     END IF;
 
-    IF _yields AND _previous.status = 'retrying' THEN
-        -- The new task continues the attempt numbers, so that the backoff keeps growing during an outage.
-        _ids := insert_tasks(_queue, _calls, _payloads);
-        UPDATE tasks
-        SET attempt = least(_previous.attempt + 1, max_counter()),
-            max_attempts = allow_attempts(max_attempts, _previous.attempt, 1)
-        WHERE id = id_of(_ids[1]);
-        PERFORM supersede_run(_previous, _ids[1]);
-    ELSIF _count > 0 THEN
-        -- With any overlap policy, skip the run while a limit delays the previous one, unless the schedule has changed
-        -- since.
-        IF _previous.status <= 'running' AND NOT _is_by_hand THEN
-            -- Postgres cannot parse JSON that contains U+0000.
-            _is_skipped := replace(_own.spec, E'\\u0000', E'\\u0001')::json ->> 'overlap' = 'skip'
-                OR _yields AND _previous.status = 'queued'
-                   AND _previous.enqueued_at >= _own.since AND is_throttled(_queue, _previous);
-        END IF;
-        IF _is_skipped IS NOT TRUE THEN
-            _ids := insert_tasks(_queue, _calls, _payloads);
+    _previous := lock_task(id_of(_schedule.last_task));
+    _previous_yields := (_run.task).schedule IS NOT NULL AND yields_to_later_runs(_previous);
+    _replaces_previous := _previous_yields AND _previous.status = 'retrying';
+    IF _run.count > 0 AND _previous.status <= 'running' AND NOT _replaces_previous AND NOT _is_by_hand THEN
+        IF _run.skips_overlaps THEN
+            _is_skipped := true;
+        ELSIF _previous_yields AND _previous.status = 'queued' AND _previous.enqueued_at >= _schedule.since THEN
+            -- Runs would pile up behind a limit. A task from before the schedule's last change does not count.
+            _is_skipped := is_throttled(_queue, _previous);
         END IF;
     END IF;
 
-    IF NOT _is_by_hand THEN
-        _own.next_at := from_millis((_request -> 'next')::bigint);
-        _own.check_at := _own.next_at;
+    IF _is_skipped THEN
+        _schedule.skipped := _schedule.skipped + 1;
+    ELSE
+        _schedule.last_at := coalesce(from_millis(_run.latest), _schedule.last_at);
+        IF _run.count > 0 THEN
+            _ids := insert_tasks(_queue, array_fill(_run.task, ARRAY[_run.count]),
+                                 array_fill(_payload, ARRAY[_run.count]));
+            _schedule.last_task := _ids[_run.count];
+        END IF;
+    END IF;
+    IF _replaces_previous THEN
+        -- The new task continues the attempt numbers, so that the backoff keeps growing during an outage.
+        UPDATE tasks
+        SET attempt = least(_previous.attempt + 1, max_counter()),
+            max_attempts = allow_attempts(max_attempts, _used => _previous.attempt, _count => 1)
+        WHERE id = id_of(_ids[1]);
+        PERFORM supersede_run(_previous, _ids[1]);
+    END IF;
+
+    IF _is_by_hand THEN
+        PERFORM write_audit(_queue.id, _run.audit, _tasks => cardinality(_ids));
+    ELSE
+        _schedule.next_at := from_millis(_run.next);
+        _schedule.check_at := _schedule.next_at;
     END IF;
     UPDATE schedules
-    SET next_at = _own.next_at, check_at = _own.check_at, last_task = coalesce(_ids[cardinality(_ids)], last_task),
-        last_at = coalesce(CASE WHEN NOT _is_skipped THEN from_millis((_request -> 'latest')::bigint) END, last_at),
-        enqueued = enqueued + cardinality(_ids), skipped = skipped + (_request -> 'missed')::bigint + _is_skipped::int
-    WHERE queue = _queue.id AND name = _own.name;
-    PERFORM write_audit(_queue.id, _request -> 'audit', cardinality(_ids)), note_work(_queue.id);
+    SET next_at = _schedule.next_at, check_at = _schedule.check_at,
+        last_at = _schedule.last_at, last_task = _schedule.last_task,
+        enqueued = enqueued + cardinality(_ids), skipped = _schedule.skipped + _run.missed
+    WHERE queue = _queue.id AND name = _schedule.name;
+    PERFORM note_work(_queue.id);
     RETURN json_build_object('outcome', CASE WHEN _is_skipped THEN 'skipped' ELSE 'applied' END, 'ids', _ids);
 END $$;
 
+-- `ScheduleStore::run_schedules`. The field `payload` of a run is its position in `_payloads`.
 CREATE FUNCTION run_schedules(_queue queues, _runs jsonb, _payloads bytea[]) RETURNS json LANGUAGE plpgsql AS $$
 BEGIN
     RETURN json_build_object('outcomes', ARRAY(
-        SELECT run_schedule(_queue, value, _payloads[(value -> 'payload')::int]) FROM jsonb_array_elements(_runs)));
+        SELECT run_schedule(_queue, run, _payloads[(run -> 'payload')::int]) FROM jsonb_array_elements(_runs) AS run));
 END $$;

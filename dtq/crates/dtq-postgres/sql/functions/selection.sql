@@ -10,20 +10,47 @@
 -- together. A *capacity* is how many more tasks a limit lets start, or NULL for any number. A *lane* is the queued
 -- tasks with one name, group and level.
 
--- A `Claim` and its progress. `slots`, `quota`, `bytes_left` and `skips_left` count down.
-CREATE TYPE claim AS (
-    worker text, lease_ms bigint, slots int, unknown text[], quota_names text[], quota int, manifest text,
-    reclaim_until_ms bigint, accepts_suspect boolean, owned_leases jsonb, releases_unlisted boolean,
-    -- Set by the store:
-    queue int, is_for_resumptions boolean, lease bigint, started bigint[], bytes_left bigint, due_schedules schedules[],
-    has_requests_left boolean,
-    skips_left int,     -- bounds the work that starts nothing: expiring a task, or deferring a turn
-    restricted text[],  -- the names that have a limit or a cooldown, or that it may have to skip
-    capacities jsonb,   -- see `measure_capacities`
-    counted text[],     -- the name of each task that it has started after measuring those
-    by_name boolean     -- true if a restricted name has queued tasks without a group
+-- The fields of a `ClaimReply`, apart from the deliveries and the schedules. A NULL flag is false, and a NULL time is
+-- never.
+CREATE TYPE claim_report AS (
+    more boolean, has_suspects boolean, over_quota boolean, paused boolean, needs_manifest boolean, lost json[],
+    next_due_ms bigint, next_upkeep_ms bigint
 );
 
+-- A claim and its progress.
+CREATE TYPE claim AS (
+    -- The worker's request, see `Claim`.
+    worker             text,
+    lease_ms           bigint,
+    slots              int,          -- how many more tasks it may start
+    unknown            text[],       -- the names that the worker cannot run
+    quota_names        text[],       -- names that share a quota in the worker; NULL if there is none
+    quota              int,          -- how many more tasks with those names it may start
+    manifest           text,         -- the hash of the worker's limits; NULL if it declares none
+    reclaim_until_ms   bigint,       -- NULL if it may not reclaim tasks
+    accepts_suspect    boolean,
+    owned_leases       jsonb,        -- NULL unless the reply to an earlier claim may have been lost
+    releases_unlisted  boolean,
+
+    -- Set by the store.
+    queue              int,
+    is_for_resumptions boolean,
+    has_requests_left  boolean,      -- some committed requests are not applied yet, see requests.sql
+    bytes_left         bigint,       -- for payloads
+    skips_left         int,          -- bounds the work that starts nothing: expiring a task, or deferring a turn
+    restricted         text[],       -- the names that have a limit or a cooldown, or that it may have to skip
+    by_name            boolean,      -- it selects the tasks without a group through `first_of_each_name`
+    capacities         jsonb,        -- see `measure_capacities`
+    counted            text[],       -- the name of each task that it has started after measuring those
+
+    -- Its result.
+    lease              bigint,       -- the fencing token of all its tasks
+    started            bigint[],
+    due_schedules      schedules[],
+    report             claim_report
+);
+
+-- Returns a claim that has started nothing yet.
 CREATE FUNCTION new_claim(_queue int, _request jsonb, _has_requests_left boolean, _is_for_resumptions boolean,
                           OUT _claim claim) LANGUAGE plpgsql AS $$
 BEGIN
@@ -36,17 +63,26 @@ BEGIN
     _claim.bytes_left := batch_bytes();
 END $$;
 
--- A queued task, with the capacities that its name, its group and its batch had when it was read. Without an id, it is
--- the turn of a group. Either way, the rest of its lane begins at `position`.
+-- A queued task that may start, with the capacities that applied when it was read. Without an id, it is the turn of a
+-- group.
 CREATE TYPE candidate AS (
-    id bigint, name text COLLATE "C", group_name text COLLATE "C", level int,
-    name_capacity bigint, group_capacity bigint, batch_capacity bigint, has_rate boolean, position bigint
+    id             bigint,
+    name           text COLLATE "C",
+    group_name     text COLLATE "C",
+    level          int,
+    position       bigint,  -- the rest of its lane begins here
+    name_capacity  bigint,
+    group_capacity bigint,
+    batch_capacity bigint,  -- how many tasks its batch still takes; NULL if its tasks do not run in batches
+    may_have_rate  boolean  -- false saves `count_starts` looking up the rates of its name and its group
 );
 
+-- Returns the names that the claim must not start: those that its worker cannot run, and those whose quota is used up.
 CREATE FUNCTION skipped_names(_claim claim) RETURNS text[] IMMUTABLE
-RETURN _claim.unknown || CASE WHEN _claim.quota <= 0 THEN _claim.quota_names END;
+RETURN CASE WHEN _claim.quota <= 0 THEN _claim.unknown || _claim.quota_names ELSE _claim.unknown END;
 
--- The queued tasks of a level that have no group, or are suspects or resumptions.
+-- The queued tasks of a level, unordered. Pass `_has_group` only for suspects and resumptions, because the bound does
+-- not hold for tasks that take turns.
 CREATE FUNCTION queued_at(_queue queues, _level int, _has_group boolean) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
     SELECT * FROM tasks
     WHERE queue = _queue.id AND has_group = _has_group AND level = _level AND position >= min_position(_queue, _level)
@@ -61,6 +97,7 @@ LANGUAGE sql STABLE AS $$
     ORDER BY coalesce(position, 0)
 $$;
 
+-- The queued tasks with a level, a name and no group, in their order.
 CREATE FUNCTION ungrouped(_queue queues, _level int, _name text) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
     SELECT * FROM queued_in_lane(_queue.id, '', _name, _level, min_position_of_name(_queue, _level, _name))
     WHERE NOT is_set_aside(_queue, id)
@@ -73,28 +110,34 @@ CREATE FUNCTION queued_with_name(_queue int, _name text) RETURNS SETOF tasks LAN
     WHERE queue = _queue AND status = 'queued' AND group_name = '' AND name = _name AND level >= front_level()
 $$;
 
--- Returns the level and the name of each lane without a group. The frequent names are known from `min_by_name`
--- (bounds.sql), and a loose index scan finds the names between them.
+-- Returns the level and the name of each lane without a group.
+--
+-- A loose index scan finds the names, with one lookup for each. It must not enter the frequent names, which have many
+-- dead rows. But those are known from `min_by_name` (bounds.sql), so it only searches the gaps between them.
 CREATE FUNCTION ungrouped_lanes(_queue queues) RETURNS TABLE (level int, name text) LANGUAGE sql STABLE AS $$
-    WITH RECURSIVE found (name, next_frequent) AS (
+    WITH RECURSIVE names (name, end_of_gap) AS (
+        -- A gap begins at each frequent name, and at the empty name.
         SELECT name, lead(name, 1, after_all_names()) OVER (ORDER BY name)
         FROM (SELECT '' COLLATE "C" UNION ALL SELECT jsonb_object_keys(_queue.min_by_name)) AS frequent (name)
         UNION ALL
-        SELECT next.name, next_frequent FROM found, LATERAL (
+        -- The next name in the same gap.
+        SELECT next.name, end_of_gap FROM names, LATERAL (
             SELECT name FROM tasks
             WHERE queue = _queue.id AND status = 'queued' AND group_name = ''
-              AND name > found.name AND name < next_frequent
+              AND name > names.name AND name < end_of_gap
             ORDER BY name LIMIT 1) AS next
     )
-    SELECT own, lane.name FROM generate_series(front_level(), last_level()) AS own, LATERAL (
-        SELECT name FROM found
-        WHERE name <> '' AND (SELECT true FROM ungrouped(_queue, own, found.name) LIMIT 1) OFFSET 0) AS lane
-    WHERE (SELECT true FROM queued_at(_queue, own, _has_group => false) ORDER BY position LIMIT 1)
+    -- For each level that has any such task, the names that have one there.
+    SELECT own_level, lane.name FROM generate_series(front_level(), last_level()) AS own_level, LATERAL (
+        SELECT name FROM names
+        WHERE name <> '' AND (SELECT true FROM ungrouped(_queue, own_level, names.name) LIMIT 1) OFFSET 0) AS lane
+    WHERE (SELECT true FROM queued_at(_queue, own_level, _has_group => false) ORDER BY position LIMIT 1)
 $$;
 
--- Reads how many tasks each restricted name may start. A limit can open during a claim, because time passes and a
--- success needs no lock. If a claim saw that, it could give the capacity to a low priority after it has passed a higher
--- one.
+-- Sets `capacities` to an object with the capacity of each restricted name that has queued tasks.
+--
+-- They are read only once, although a limit can open during a claim, because time passes and a success needs no lock.
+-- If a claim saw that, it could give the capacity to a low priority after it has passed a higher one.
 CREATE FUNCTION measure_capacities(INOUT _claim claim, _queue queues) LANGUAGE plpgsql AS $$
 BEGIN
     _claim.counted := '{}';
@@ -106,27 +149,34 @@ BEGIN
     END IF;
 END $$;
 
--- Returns how many more tasks with a name the claim may start, or NULL for any number. A restricted name whose
--- first task has only just arrived has none.
+-- Returns how many more tasks with a name the claim may start, or NULL for any number.
 CREATE FUNCTION capacity_of_name(_claim claim, _limits limits) RETURNS bigint LANGUAGE plpgsql IMMUTABLE AS $$
+DECLARE
+    _measured bigint := _claim.capacities ->> _limits.name;
 BEGIN
-    IF _claim.capacities ? _limits.name THEN
-        RETURN int8larger((_claim.capacities ->> _limits.name)::bigint - occurrences(_claim.counted, _limits.name), 0);
+    IF _measured IS NOT NULL THEN
+        RETURN greatest(_measured - occurrences(_claim.counted, _limits.name), 0);
+    ELSIF _claim.capacities ? _limits.name THEN
+        -- It was measured, and has no limit.
+        RETURN NULL;
     ELSIF _limits.name = ANY (_claim.restricted) THEN
+        -- Its first task has arrived after the measurement, and waits for the next claim.
         RETURN 0;
     END IF;
     RETURN NULL;
 END $$;
 
--- While a large commit is being applied, the tasks that it may cancel or change must not hold up the others. Skipping
--- many takes long, so a scan gives up after a moment, and `claim_reply` then rolls the claim back.
+-- Returns true if a scan should pass over these tasks, because a request that is not applied yet may cancel or change
+-- them. They then hold up no others while a large commit is being applied. Skipping many takes long, so the scan stops
+-- asking after a moment, and `claim_reply` then rolls the claim back.
 CREATE FUNCTION should_skip(_queue queues, _scan_began timestamptz, _ids bigint[]) RETURNS boolean
 LANGUAGE plpgsql AS $$
 BEGIN
     RETURN clock() < _scan_began + interval '50 ms' AND have_pending_actions(_queue, _ids);
 END $$;
 
--- Gives queued tasks a lease. The caller has locked their rows.
+-- Gives queued tasks the claim's lease, and uses a slot for each. The caller has locked their rows, and has subtracted
+-- their payloads from `bytes_left`. `_ids` is NULL if there are none.
 CREATE FUNCTION start_tasks(INOUT _claim claim, _ids bigint[]) LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
@@ -147,10 +197,12 @@ BEGIN
     SELECT _claim.queue, _now, 'started', 'queued', 'running', array_agg(public_id), array_agg(attempt)
     FROM (SELECT * FROM started ORDER BY array_position(_ids, id)) AS in_order;
     _claim.started := _claim.started || _ids;
+    -- A claim whose reply is full starts nothing more.
     _claim.slots := CASE WHEN _claim.bytes_left > 0 THEN _claim.slots - cardinality(_ids) ELSE 0 END;
 END $$;
 
--- Starts the first tasks that no limit of a name or a group concerns. Any number of claims do this at once.
+-- Starts the first `_count` tasks up to a level that have no group and no restricted name. Any number of claims do this
+-- at once.
 CREATE FUNCTION start_unrestricted(INOUT _claim claim, _queue queues, _last_level int, _count int)
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -158,26 +210,32 @@ DECLARE
     _ids bigint[];
     _bytes bigint;
 BEGIN
-    -- The inner query locks up to `_count` tasks, and the outer ones cut them off at the payload budget.
-    SELECT array_agg(id), coalesce(sum(bytes), 0) INTO _ids, _bytes FROM (
-        SELECT *, sum(bytes) OVER (ROWS UNBOUNDED PRECEDING) - bytes AS bytes_before FROM (
-            SELECT id, bytes FROM generate_series(front_level(), _last_level, levels_per_scan(_queue)) AS own, LATERAL (
-                SELECT id, length(payload) AS bytes FROM tasks
-                WHERE queue = _queue.id AND NOT has_group
-                  AND level BETWEEN own AND least(own + levels_per_scan(_queue) - 1, _last_level)
-                  AND position >= min_position(_queue, own)
-                  AND name <> ALL (_claim.restricted) AND coalesce(timer_at, 'infinity') > _now
-                  AND NOT (_claim.has_requests_left AND should_skip(_queue, _now, ARRAY[id]))
-                ORDER BY level, position FOR NO KEY UPDATE SKIP LOCKED) AS of_levels
-            -- Start nothing if a pause, a limit or a cooldown has changed since this claim read the queue.
-            WHERE _queue.revision = (SELECT revision FROM queue_with_id(_queue.id))
-            LIMIT _count) AS locked) AS sized
-    WHERE bytes_before < _claim.bytes_left;
+    WITH locked AS (
+        -- One scan covers all levels, or only one if the queue has bounds.
+        SELECT id, bytes
+        FROM generate_series(front_level(), _last_level, levels_per_scan(_queue)) AS from_level, LATERAL (
+            SELECT id, length(payload) AS bytes FROM tasks
+            WHERE queue = _queue.id AND NOT has_group
+              AND level BETWEEN from_level AND least(from_level + levels_per_scan(_queue) - 1, _last_level)
+              AND position >= min_position(_queue, from_level)
+              AND name <> ALL (_claim.restricted)
+              AND coalesce(timer_at, 'infinity') > _now  -- it has not expired
+              AND NOT (_claim.has_requests_left AND should_skip(_queue, _now, ARRAY[id]))
+            ORDER BY level, position FOR NO KEY UPDATE SKIP LOCKED) AS of_levels
+        -- Start nothing if a pause, a limit or a cooldown has changed since this claim read the queue.
+        WHERE _queue.revision = (SELECT revision FROM queue_with_id(_queue.id))
+        LIMIT _count
+    ), sized AS (
+        SELECT *, sum(bytes) OVER (ROWS UNBOUNDED PRECEDING) - bytes AS bytes_before FROM locked
+    )
+    -- The task that fills the reply is the last one.
+    SELECT array_agg(id), coalesce(sum(bytes), 0) INTO _ids, _bytes FROM sized WHERE bytes_before < _claim.bytes_left;
     _claim.bytes_left := _claim.bytes_left - _bytes;
     _claim := start_tasks(_claim, _ids);
 END $$;
 
--- Counts starts towards the rates of a name and a group. Returns when the group may start the next task.
+-- Counts starts towards the rates of a name and a group, as far as they have one. Returns when the group may start the
+-- next task, which is now if it has no rate, or if `_group` is empty.
 CREATE FUNCTION use_rates(_queue queues, _limits limits, _group text, _starts bigint) RETURNS timestamptz
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -206,59 +264,70 @@ BEGIN
     RETURN (group_gate(_queue, _limits, _group)).start_at;
 END $$;
 
--- Counts tasks towards their rates, and moves their groups to the back. A worker keeps the turn if it lacks tasks for
--- its batch.
+-- Counts started tasks towards their rates, and moves their groups to the back of their rotations. If a batch is not
+-- full yet, its worker may continue it out of turn.
 CREATE FUNCTION count_starts(_claim claim, _queue queues, _started candidate[]) RETURNS void
 LANGUAGE plpgsql STRICT AS $$
 DECLARE
     _now timestamptz := clock();
-    _own record;
+    _lane record;
     _start_at timestamptz;
+    _continues_batch boolean;
 BEGIN
-    FOR _own IN SELECT name, group_name, level, count(*) AS starts,
-                       min(batch_capacity) - count(*) AS batch_left, bool_or(has_rate) AS has_rate,
-                       max(position) AS last_position
-                FROM unnest(_started) WITH ORDINALITY GROUP BY name, group_name, level ORDER BY max(ordinality)
+    -- The lanes move to the back in the order of their last starts.
+    FOR _lane IN SELECT name, group_name, level, count(*) AS starts, max(position) AS last_position,
+                        min(batch_capacity) - count(*) AS batch_left, bool_or(may_have_rate) AS may_have_rate
+                 FROM unnest(_started) WITH ORDINALITY GROUP BY name, group_name, level ORDER BY max(ordinality)
     LOOP
-        IF _own.has_rate THEN
-            _start_at := use_rates(_queue, limits_of(_queue.id, _own.name), _own.group_name, _own.starts);
+        IF _lane.may_have_rate THEN
+            _start_at := use_rates(_queue, limits_of(_queue.id, _lane.name), _lane.group_name, _lane.starts);
         ELSE
             _start_at := _now;
         END IF;
-        CONTINUE WHEN _own.group_name = '';
+        CONTINUE WHEN _lane.group_name = '';
+
+        -- A lane that is now empty leaves its rotation.
         DELETE FROM turns
         WHERE (queue, generation, group_name, name, level)
-            = (_queue.id, _queue.generation, _own.group_name, _own.name, _own.level)
-          AND queued <= _own.starts;
+            = (_queue.id, _queue.generation, _lane.group_name, _lane.name, _lane.level)
+          AND queued <= _lane.starts;
         CONTINUE WHEN FOUND;
+
+        _continues_batch := _lane.batch_left > 0 AND _start_at <= clock();
         UPDATE turns
-        SET queued = queued - _own.starts, start_at = _start_at,
-            position = nextval('numbers'), batch_left = _own.batch_left,
-            min_position = _own.last_position,
-            batch_worker = CASE WHEN _own.batch_left > 0 AND _start_at <= clock() THEN _claim.worker END
+        SET queued = queued - _lane.starts, min_position = _lane.last_position,
+            start_at = _start_at, position = nextval('numbers'),
+            batch_left = _lane.batch_left, batch_worker = CASE WHEN _continues_batch THEN _claim.worker ELSE NULL END
         WHERE (queue, generation, group_name, name, level)
-            = (_queue.id, _queue.generation, _own.group_name, _own.name, _own.level);
+            = (_queue.id, _queue.generation, _lane.group_name, _lane.name, _lane.level);
     END LOOP;
 END $$;
 
--- Starts up to `_count` candidates, as far as the limits permit them together. Ends those whose time to live is over.
+-- Starts up to `_count` candidates in their order, as far as their capacities permit them together. Ends those whose
+-- time to live is over.
 CREATE FUNCTION start_candidates(INOUT _claim claim, _queue queues, _candidates candidate[], _count int)
 LANGUAGE plpgsql AS $$
 DECLARE
+    -- Ending any number of tasks takes a subtransaction, which costs about as much as this many skips.
+    _min_skips_for_expiry constant int := 8;
     _next candidate;
+    _group text;  -- identifies the limits that its group shares
     _task record;
+    -- These four have an element for each task to start.
     _chosen candidate[];
     _ids bigint[];
-    _expired bigint[];
-    _last_expired candidate;
     _names text[] := '{}';
     _groups text[] := '{}';
+    _expired bigint[];
+    _last_expired candidate;
+    _has_ended_all boolean;
 BEGIN
     FOREACH _next IN ARRAY _candidates LOOP
         EXIT WHEN cardinality(_names) >= _count OR _claim.bytes_left <= 0 OR _claim.skips_left <= 0;
+        _group := group_scope(_queue, _next.name) || ' ' || _next.group_name;
         CONTINUE WHEN _next.name = ANY (skipped_names(_claim))
             OR occurrences(_names, _next.name) >= _next.name_capacity
-            OR occurrences(_groups, group_scope(_queue, _next.name) || ' ' || _next.group_name) >= _next.group_capacity;
+            OR occurrences(_groups, _group) >= _next.group_capacity;
 
         SELECT status, timer_at, length(payload) AS bytes INTO _task FROM tasks WHERE id = _next.id FOR NO KEY UPDATE;
         IF _task.status <> 'queued' THEN
@@ -271,20 +340,19 @@ BEGIN
             _chosen := _chosen || _next;
             _ids := _ids || _next.id;
             _names := _names || _next.name;
-            _groups := _groups || (group_scope(_queue, _next.name) || ' ' || _next.group_name);
+            _groups := _groups || _group;
             _claim.bytes_left := _claim.bytes_left - _task.bytes;
             IF _next.name = ANY (_claim.quota_names) THEN
                 _claim.quota := _claim.quota - 1;
             END IF;
         END IF;
     END LOOP;
+
     IF _expired IS NOT NULL THEN
-        -- Each pass has a subtransaction, so it counts as several skips.
-        _claim.skips_left := _claim.skips_left - greatest(cardinality(_expired), 8);
-        -- This does not use the turn of a group, unless so many have ended that others would wait.
-        IF NOT do_chores(_queue, chore_for_each('promote', _expired))
-           OR _claim.skips_left <= 0 OR clock_timestamp() > chore_deadline()
-        THEN
+        _has_ended_all := do_chores(_queue, chore_for_each('promote', _expired));
+        _claim.skips_left := _claim.skips_left - greatest(cardinality(_expired), _min_skips_for_expiry);
+        -- Expired tasks do not use their group's turn, unless they use up the claim. Other groups would then starve.
+        IF NOT _has_ended_all OR _claim.skips_left <= 0 OR clock_timestamp() > chore_deadline() THEN
             PERFORM move_to_back(_queue, _last_expired.name, _last_expired.group_name, _last_expired.level);
             _claim.skips_left := 0;
         END IF;
@@ -294,58 +362,68 @@ BEGIN
     PERFORM count_starts(_claim, _queue, _chosen);
 END $$;
 
--- Merges the first tasks of each name that may start, so that the backlog of another name costs nothing.
+-- Returns the first `_count` candidates without a group, up to a level. It reads the first tasks of each name that may
+-- start, and merges them, so that the backlog of another name costs nothing.
 CREATE FUNCTION first_of_each_name(_claim claim, _queue queues, _last_level int, _count int) RETURNS candidate[]
 LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
 BEGIN
     RETURN ARRAY(
-        SELECT (task.id, limits.name, '', task.level, capacity, NULL, NULL,
-                limits.rate IS NOT NULL, task.position)::candidate
-        FROM ungrouped_lanes(_queue) AS own, limits_of(_queue.id, own.name) AS limits,
-             capacity_of_name(_claim, limits) AS capacity, LATERAL (
-            SELECT id, level, position FROM ungrouped(_queue, own.level, own.name)
+        SELECT (task.id, lane.name, '', lane.level, task.position,
+                name_capacity, NULL, NULL,  -- no capacity of a group or a batch
+                limits.rate IS NOT NULL)::candidate
+        FROM ungrouped_lanes(_queue) AS lane, limits_of(_queue.id, lane.name) AS limits,
+             capacity_of_name(_claim, limits) AS name_capacity, LATERAL (
+            SELECT id, position FROM ungrouped(_queue, lane.level, lane.name)
             WHERE NOT (_claim.has_requests_left AND should_skip(_queue, _now, ARRAY[id]))
-            LIMIT least(_count, capacity)) AS task
-        WHERE own.level <= _last_level AND own.name <> ALL (skipped_names(_claim))
-        ORDER BY task.level, task.position LIMIT _count);
+            LIMIT least(_count, name_capacity)) AS task
+        WHERE lane.level <= _last_level AND lane.name <> ALL (skipped_names(_claim))
+        ORDER BY lane.level, task.position LIMIT _count);
 END $$;
 
--- Returns the turn of a batch that the worker can continue, or else the next turns of groups with a free permit. Few
--- groups are skipped, because each one without a permit has a running task.
+-- Returns the next `_count` turns at a level, as candidates without an id. If the worker has begun a batch that it can
+-- continue, the result is only that turn.
+--
+-- A turn needs a free permit of its group. Few are passed over for that, because each of those has a running task. Its
+-- `group_capacity` can still be 0, because of a rate or a cooldown, and `start_round` then defers it.
 CREATE FUNCTION next_turns(_claim claim, _queue queues, _level int, _count int) RETURNS candidate[]
 LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
-    _turns candidate[];
+    _open_batch candidate[];
 BEGIN
-    _turns := ARRAY(
-        SELECT (NULL, turn.name, turn.group_name, _level, name_capacity, of_group.capacity, turn.batch_left, true,
-                turn.min_position)::candidate
+    _open_batch := ARRAY(
+        SELECT (NULL, turn.name, turn.group_name, _level, turn.min_position,
+                name_capacity, of_group.capacity, turn.batch_left,
+                true)::candidate  -- it may have a rate
         FROM (SELECT * FROM turns_of(_queue) WHERE batch_worker = _claim.worker ORDER BY batch_worker) AS turn,
              limits_of(_queue.id, turn.name) AS limits, capacity_of_name(_claim, limits) AS name_capacity,
              group_gate(_queue, limits, turn.group_name) AS of_group
         WHERE turn.level = _level AND turn.name <> ALL (skipped_names(_claim))
-          AND least(name_capacity, of_group.capacity, 1) > 0
+          AND least(name_capacity, of_group.capacity) IS DISTINCT FROM 0
         LIMIT 1);
-    IF _turns <> '{}' THEN
-        RETURN _turns;
+    IF _open_batch <> '{}' THEN
+        RETURN _open_batch;
     END IF;
 
+    -- Each task name has its own rotation. Read the first turns of each, and merge them.
     RETURN ARRAY(
-        SELECT (NULL, own.name, turn.group_name, _level, name_capacity, turn.capacity, limits.declared ->> 'batch_size',
-                coalesce(limits.rate, turn.rate) IS NOT NULL, turn.min_position)::candidate
+        SELECT (NULL, own.name, turn.group_name, _level, turn.min_position,
+                name_capacity, turn.group_capacity, limits.declared ->> 'batch_size',
+                limits.rate IS NOT NULL OR turn.group_rate IS NOT NULL)::candidate
         FROM rotations(_queue) AS own, limits_of(_queue.id, own.name) AS limits,
              capacity_of_name(_claim, limits) AS name_capacity, LATERAL (
-            SELECT turn.*, of_group.capacity, of_group.rate
-            FROM rotation(_queue, _level, own.name, _now) AS turn,
+            SELECT turn.*, of_group.capacity AS group_capacity, of_group.rate AS group_rate
+            FROM rotation(_queue, _level, own.name, _until => _now) AS turn,
                  group_gate(_queue, limits, turn.group_name) AS of_group
             WHERE of_group.has_permit
+              -- No pending request concerns the lane's first tasks.
               AND NOT (_claim.has_requests_left AND should_skip(_queue, _now, ARRAY(
                   SELECT id FROM queued_in_lane(_queue.id, turn.group_name, own.name, _level, turn.min_position)
                   LIMIT _count)))
-              -- The group's limit may have opened after the claim skipped its higher-priority tasks; those go first.
+              -- It would not overtake the group's tasks with a higher priority. The claim may have passed those just
+              -- before the group's limit opened.
               AND (of_group.capacity = 0
                    OR (SELECT true FROM turns_of(_queue)
                        WHERE group_name = turn.group_name AND name = own.name AND level < _level
@@ -355,15 +433,16 @@ BEGIN
         ORDER BY turn.start_at, turn.position LIMIT _count);
 END $$;
 
--- Starts one task of each of the next groups in turn. If there are more slots than groups, the rotation repeats. A
--- group whose tasks run in batches gets one whole batch instead.
+-- Starts up to `_count` tasks of the next groups at a level, one of each in turn. If there are more slots than groups,
+-- the rotation repeats. A group whose tasks run in batches gets one whole batch instead.
 CREATE FUNCTION start_round(INOUT _claim claim, _queue queues, _level int, _count int) LANGUAGE plpgsql AS $$
 DECLARE
     _turns candidate[] := next_turns(_claim, _queue, _level, _count);
     _turn candidate;
     _has_batches boolean := false;
-    _share int;
-    _slots int := _claim.slots;
+    _share int;  -- how many tasks to read of each turn that has no batch
+    _candidates candidate[];
+    _slots_before int := _claim.slots;
 BEGIN
     IF _turns = '{}' THEN
         RETURN;
@@ -371,47 +450,54 @@ BEGIN
     FOREACH _turn IN ARRAY _turns LOOP
         _has_batches := _has_batches OR _turn.batch_capacity IS NOT NULL;
         IF _turn.group_capacity = 0 THEN
+            -- Its turn has come too early for its rate or its cooldown, so defer it.
             PERFORM recheck_turns(_queue.id, _turn.group_name);
             _claim.skips_left := _claim.skips_left - 1;
         END IF;
     END LOOP;
 
-    -- Each group gets an equal share, rounded up.
-    -- The tasks are interleaved (a1 b1 a2 b2), but batches stay together (a1 a2 b1 b2).
-    _share := CASE WHEN _has_batches THEN 1 ELSE (_count - 1) / cardinality(_turns) + 1 END;
-    _claim := start_candidates(_claim, _queue, ARRAY(
-        SELECT (task.id, name, group_name, level,
-                name_capacity, group_capacity, batch_capacity, has_rate, task.position)::candidate
+    _share := CASE WHEN _has_batches THEN 1 ELSE ceil(_count::float / cardinality(_turns)) END;
+    _candidates := ARRAY(
+        SELECT (task.id, name, group_name, level, task.position,
+                name_capacity, group_capacity, batch_capacity, may_have_rate)::candidate
         FROM unnest(_turns) WITH ORDINALITY AS turn, LATERAL (
-            SELECT *, row_number() OVER () AS round FROM (
+            SELECT *, row_number() OVER () AS place_in_lane FROM (
                 SELECT id, position FROM queued_in_lane(_queue.id, turn.group_name, turn.name, _level, turn.position)
                 WHERE NOT is_set_aside(_queue, id)
                 LIMIT least(coalesce(batch_capacity, _share), group_capacity, name_capacity, _count)) AS first) AS task
-        ORDER BY CASE WHEN NOT _has_batches THEN round END, ordinality, round), _count);
-
-    -- A group would keep its turn forever if its tasks were set aside, or deleted by hand.
-    IF _claim.slots = _slots THEN
-        FOREACH _turn IN ARRAY _turns LOOP
-            CONTINUE WHEN EXISTS (
-                SELECT FROM queued_in_lane(_queue.id, _turn.group_name, _turn.name, _level, _turn.position)
-                WHERE NOT is_set_aside(_queue, id));
-            UPDATE turns SET start_at = clock() + interval '1 s'
-            WHERE (queue, generation, group_name, name, level)
-                = (_queue.id, _queue.generation, _turn.group_name, _turn.name, _level);
-            _claim.skips_left := _claim.skips_left - FOUND::int;
-        END LOOP;
+        -- The groups are interleaved (a1 b1 a2 b2), but batches stay together (a1 a2 b1 b2).
+        ORDER BY CASE WHEN _has_batches THEN 0 ELSE place_in_lane END, turn.ordinality, place_in_lane);
+    _claim := start_candidates(_claim, _queue, _candidates, _count);
+    IF _claim.slots < _slots_before THEN
+        RETURN;
     END IF;
+
+    -- Nothing has started. A group whose tasks were set aside, or deleted by hand, would keep its turn forever.
+    FOREACH _turn IN ARRAY _turns LOOP
+        CONTINUE WHEN EXISTS (
+            SELECT FROM queued_in_lane(_queue.id, _turn.group_name, _turn.name, _level, _turn.position)
+            WHERE NOT is_set_aside(_queue, id));
+        UPDATE turns SET start_at = clock() + interval '1 s'
+        WHERE (queue, generation, group_name, name, level)
+            = (_queue.id, _queue.generation, _turn.group_name, _turn.name, _level);
+        IF FOUND THEN
+            _claim.skips_left := _claim.skips_left - 1;
+        END IF;
+    END LOOP;
 END $$;
 
--- Starts up to `_count` tasks: those of the groups at a level, or those without a group up to that level.
+-- Starts up to `_count` tasks: with `_of_groups` those of the groups at a level, and otherwise those without a group up
+-- to that level. One pass may start fewer than it could, so it repeats while it makes progress.
 CREATE FUNCTION start_some(INOUT _claim claim, _queue queues, _level int, _count int, _of_groups boolean)
 LANGUAGE plpgsql AS $$
 DECLARE
     _slots_to_leave int := _claim.slots - _count;
-    _before int;
+    _slots_before int;
+    _skips_before int;
 BEGIN
     WHILE _claim.slots > _slots_to_leave AND _claim.skips_left > 0 LOOP
-        _before := _claim.slots + _claim.skips_left;
+        _slots_before := _claim.slots;
+        _skips_before := _claim.skips_left;
         _count := _claim.slots - _slots_to_leave;
         IF _of_groups THEN
             _claim := start_round(_claim, _queue, _level, _count);
@@ -419,59 +505,69 @@ BEGIN
         ELSIF _claim.by_name THEN
             _claim := start_candidates(_claim, _queue, first_of_each_name(_claim, _queue, _level, _count), _count);
         ELSE
+            -- This starts all that it can in one pass.
             _claim := start_unrestricted(_claim, _queue, _level, _count);
             EXIT;
         END IF;
-        -- Stop if this pass has neither started nor skipped anything.
-        EXIT WHEN _claim.slots + _claim.skips_left = _before;
+        EXIT WHEN _claim.slots = _slots_before AND _claim.skips_left = _skips_before;
     END LOOP;
 END $$;
 
--- Splits the slots between the tasks of a level with and without a group. One kind gets half of the slots, the other
--- kind the rest, and the first kind whatever is still free. The kind that goes first alternates between claims.
+-- Splits the slots between two kinds of task at a level: those with a group, and those without one. The first kind gets
+-- half of the slots, the second kind the rest, and the first kind whatever is still free. The kind that goes first
+-- alternates between claims.
 CREATE FUNCTION share_level(INOUT _claim claim, _queue queues, _level int) LANGUAGE plpgsql AS $$
 DECLARE
+    -- `groups_second` lists the levels at which the tasks without a group go first.
     _groups_first boolean := (SELECT _level <> ALL (groups_second) FROM claim_states WHERE queue = _queue.id);
-    _slots int := _claim.slots;
-    _wants_more boolean;
-    _skips_left int;
+    _slots_before int := _claim.slots;
+    _half int := (_claim.slots + 1) / 2;
+    _used_by_first int;
+    _skips_after_first int;
 BEGIN
-    _claim := start_some(_claim, _queue, _level, _slots - _slots / 2, _groups_first);
-    _wants_more := _claim.slots = _slots / 2;
-    IF _claim.slots < _slots THEN
+    _claim := start_some(_claim, _queue, _level, _half, _of_groups => _groups_first);
+    _used_by_first := _slots_before - _claim.slots;
+    IF _used_by_first > 0 THEN
         UPDATE claim_states
         SET groups_second = CASE WHEN _groups_first THEN groups_second || _level
                                  ELSE array_remove(groups_second, _level) END
         WHERE queue = _queue.id;
     END IF;
 
-    -- Many tasks to end on one side must not delay the other.
-    _skips_left := _claim.skips_left;
+    -- The second kind gets its own skips, so that many expired tasks of the first kind do not delay it.
+    _skips_after_first := _claim.skips_left;
     _claim.skips_left := batch_size();
-    _claim := start_some(_claim, _queue, _level, _claim.slots, NOT _groups_first);
-    _claim.skips_left := least(_claim.skips_left, _skips_left);
-    IF _wants_more THEN
-        _claim := start_some(_claim, _queue, _level, _claim.slots, _groups_first);
+    _claim := start_some(_claim, _queue, _level, _claim.slots, _of_groups => NOT _groups_first);
+    _claim.skips_left := least(_claim.skips_left, _skips_after_first);
+
+    IF _used_by_first = _half THEN
+        _claim := start_some(_claim, _queue, _level, _claim.slots, _of_groups => _groups_first);
     END IF;
 END $$;
 
+-- Returns true if a task without a group is queued up to a level, apart from suspects and resumptions.
 CREATE FUNCTION has_ungrouped(_queue queues, _last_level int DEFAULT last_level()) RETURNS boolean
 LANGUAGE plpgsql AS $$
 BEGIN
-    RETURN EXISTS (SELECT FROM generate_series(front_level(), _last_level, levels_per_scan(_queue)) AS own, LATERAL (
-        SELECT FROM tasks
-        WHERE queue = _queue.id AND NOT has_group
-          AND level BETWEEN own AND least(own + levels_per_scan(_queue) - 1, _last_level)
-          AND position >= min_position(_queue, own) ORDER BY level, position LIMIT 1) AS first);
+    -- One scan covers all levels, or only one if the queue has bounds.
+    RETURN EXISTS (
+        SELECT FROM generate_series(front_level(), _last_level, levels_per_scan(_queue)) AS from_level, LATERAL (
+            SELECT FROM tasks
+            WHERE queue = _queue.id AND NOT has_group
+              AND level BETWEEN from_level AND least(from_level + levels_per_scan(_queue) - 1, _last_level)
+              AND position >= min_position(_queue, from_level)
+            ORDER BY level, position LIMIT 1) AS first);
 END $$;
 
+-- Fills the slots of a claim, level by level. Only the levels that have groups need their own pass. The tasks without a
+-- group before, between and after those start together.
 CREATE FUNCTION start_in_order(INOUT _claim claim, _queue queues) LANGUAGE plpgsql AS $$
 DECLARE
     _level int;
 BEGIN
     _claim := measure_capacities(_claim, _queue);
     FOR _level IN SELECT DISTINCT level FROM rotations(_queue) ORDER BY level LOOP
-        IF has_ungrouped(_queue, _level - 1) THEN
+        IF has_ungrouped(_queue, _last_level => _level - 1) THEN
             _claim := start_some(_claim, _queue, _level - 1, _claim.slots, _of_groups => false);
         END IF;
         EXIT WHEN _claim.slots = 0 OR _claim.skips_left <= 0;
@@ -482,8 +578,8 @@ BEGIN
     END IF;
 END $$;
 
--- Returns when the rates and cooldowns let the queued tasks of each name start. Leaves out tasks that wait for a
--- concurrency permit.
+-- Returns when the rates and cooldowns let the queued tasks of each name start. A name can have several rows. Tasks
+-- that wait for a concurrency permit have none, because no time can be given for them.
 CREATE FUNCTION start_times(_queue queues) RETURNS TABLE (_name text, _start_at timestamptz)
 LANGUAGE plpgsql STABLE AS $$
 BEGIN
@@ -491,16 +587,18 @@ BEGIN
         RETURN;
     END IF;
     RETURN QUERY
+    -- The tasks without a group.
     SELECT own.name, gate.start_at
     FROM (SELECT DISTINCT name FROM ungrouped_lanes(_queue)) AS own,
          name_gate(_queue, limits_of(_queue.id, own.name)) AS gate
     WHERE gate.has_permit
     UNION ALL
+    -- The first group with a free permit in each rotation.
     SELECT own.name, greatest(gate.start_at, turn.start_at)
     FROM rotations(_queue) AS own, limits_of(_queue.id, own.name) AS limits,
          name_gate(_queue, limits) AS gate, LATERAL (
         SELECT turn.start_at
-        FROM rotation(_queue, own.level, own.name, 'infinity') AS turn,
+        FROM rotation(_queue, own.level, own.name, _until => 'infinity') AS turn,
              group_gate(_queue, limits, turn.group_name) AS of_group
         WHERE of_group.has_permit LIMIT 1) AS turn
     WHERE gate.has_permit;

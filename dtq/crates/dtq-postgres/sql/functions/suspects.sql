@@ -1,5 +1,6 @@
 -- Reclaimed tasks that may have crashed their worker, see `Delivery::suspect`.
 
+-- The queued suspects, unordered. They take no turns, even if they have a group.
 CREATE FUNCTION suspects(_queue queues) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
     SELECT * FROM queued_at(_queue, suspect_level(), _has_group => false)
     UNION ALL
@@ -11,14 +12,17 @@ BEGIN
     RETURN EXISTS (SELECT FROM suspects(_queue));
 END $$;
 
--- Returns the first suspect that the worker can run and the limits permit, or else when a rate or a cooldown lets one
--- start. Examines a batch of them. If none may start, the next claim continues after those.
+-- Looks for the first suspect that the worker can run and the limits permit. `_found` has that one, or is empty.
+-- `_start_at` is when a rate or a cooldown lets one of the suspects before it start, or NULL.
+--
+-- It examines one batch. If that is full and none may start, the next claim continues after it.
 CREATE FUNCTION next_suspect(_claim claim, _queue queues, OUT _found candidate[], OUT _start_at timestamptz)
 LANGUAGE plpgsql AS $$
 DECLARE
     _after bigint := (SELECT suspects_after FROM claim_states WHERE queue = _claim.queue);
     _task record;
     _examined int := 0;
+    _limits limits;
     _of_name gate;
     _of_group gate;
 BEGIN
@@ -29,23 +33,25 @@ BEGIN
         _examined := _examined + 1;
         _after := _task.position;
         CONTINUE WHEN _task.name = ANY (skipped_names(_claim));
-        _of_name := name_gate(_queue, limits_of(_claim.queue, _task.name));
-        IF _task.group_name = '' THEN
-            _of_group := _of_name;
-        ELSE
-            _of_group := group_gate(_queue, limits_of(_claim.queue, _task.name), _task.group_name);
-        END IF;
+        _limits := limits_of(_claim.queue, _task.name);
+        _of_name := name_gate(_queue, _limits);
+        -- Without a group, only the limits of the name apply.
+        _of_group := CASE WHEN _task.group_name = '' THEN _of_name
+                          ELSE group_gate(_queue, _limits, _task.group_name) END;
         CONTINUE WHEN NOT (_of_name.has_permit AND _of_group.has_permit);
 
         IF _of_name.capacity = 0 OR _of_group.capacity = 0 THEN
             _start_at := least(_start_at, greatest(_of_name.start_at, _of_group.start_at));
         ELSE
-            -- Both capacities are 1. `has_rate` is true, so that `count_starts` looks the rates up.
-            _found := ARRAY[(_task.id, _task.name, _task.group_name, suspect_level(),
-                             1, 1, NULL, true, _task.position)::candidate];
+            _found := ARRAY[(_task.id, _task.name, _task.group_name, suspect_level(), _task.position,
+                             1, 1, NULL,  -- its name and its group permit one task, and it runs in no batch
+                             true)::candidate];  -- it may have a rate
             EXIT;
         END IF;
     END LOOP;
-    UPDATE claim_states SET suspects_after = CASE WHEN _examined = batch_size() AND _found = '{}' THEN _after ELSE 0 END
-    WHERE queue = _claim.queue;
+
+    IF _found <> '{}' OR _examined < batch_size() THEN
+        _after := 0;
+    END IF;
+    UPDATE claim_states SET suspects_after = _after WHERE queue = _claim.queue;
 END $$;

@@ -10,6 +10,7 @@ CREATE FUNCTION was_claimed(_task tasks) RETURNS boolean IMMUTABLE RETURN _task.
 CREATE FUNCTION is_dead_letter(_task tasks) RETURNS boolean IMMUTABLE
 RETURN _task.status = 'dead_lettered' AND _task.discarded_at IS NULL;
 
+-- For a task that is not running. A retrying one still has the number of its failed attempt.
 CREATE FUNCTION used_attempts(_task tasks) RETURNS bigint IMMUTABLE
 RETURN CASE _task.status WHEN 'retrying' THEN _task.attempt ELSE _task.attempt - 1 END;
 
@@ -17,13 +18,20 @@ RETURN CASE _task.status WHEN 'retrying' THEN _task.attempt ELSE _task.attempt -
 CREATE FUNCTION has_expired(_task tasks) RETURNS boolean
 RETURN NOT _task.is_reclaimed AND (_task.expires_at <= clock()) IS TRUE;
 
--- Writes what a transition can change. The payload, `has_checkpoint` and the flags of steps and workflows are updated
--- directly.
+-- Writes what a transition can change, and derives the columns that follow from it. The payload, `has_checkpoint` and
+-- the flags of steps and workflows are updated directly.
 CREATE FUNCTION save(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    -- A reclaimed task is queued, and does not expire.
+    _may_have_timer boolean := _task.status < 'running' AND NOT _task.is_reclaimed;
+    _waits_for_a_time boolean := _task.status IN ('delayed', 'retrying')
+                                 OR (_task.status = 'waiting' AND _task.workflow_started);
 BEGIN
     UPDATE tasks
-    SET timer_at = CASE WHEN _task.status < 'running' AND NOT _task.is_reclaimed
-                        THEN timer_of(_task.due_at, _task.expires_at, least(timer_at, clock())) END,
+    SET timer_at = CASE WHEN _may_have_timer
+                        THEN timer_of(_task.due_at, _task.expires_at, _earliest => least(timer_at, clock())) END,
+        due_is_absolute = _task.due_is_absolute AND _waits_for_a_time,
+        has_group = _task.group_name <> '',
         status = _task.status, attempt = _task.attempt, waiting_since = _task.waiting_since, due_at = _task.due_at,
         expires_at = _task.expires_at, position = _task.position, level = _task.level, priority = _task.priority,
         lease = _task.lease, lease_until = _task.lease_until,
@@ -36,42 +44,49 @@ BEGIN
         retention_ms = _task.retention_ms, ttl_ms = _task.ttl_ms,
         dead_letter = _task.dead_letter, workflow = _task.workflow,
         is_reclaimed = _task.is_reclaimed, is_suspect = _task.is_suspect,
-        group_name = _task.group_name, has_group = _task.group_name <> '',
-        due_is_absolute = _task.due_is_absolute
-            AND (_task.status IN ('delayed', 'retrying') OR _task.status = 'waiting' AND _task.workflow_started),
-        metadata = _task.metadata, on_failure = _task.on_failure
+        group_name = _task.group_name, metadata = _task.metadata, on_failure = _task.on_failure
     WHERE id = _task.id;
 END $$;
 
--- Takes a task out of the order of queued tasks. The caller saves it.
+-- Takes a task out of the order of queued tasks, if it is in it. The caller saves it.
 CREATE FUNCTION dequeue(INOUT _task tasks) LANGUAGE plpgsql AS $$
+DECLARE
+    -- Suspects and resumptions take no turns, and a task that is not queued has no level.
+    _takes_turns boolean := _task.group_name <> '' AND _task.level >= front_level();
 BEGIN
-    IF _task.group_name <> '' AND _task.level >= front_level() THEN
+    IF _takes_turns THEN
         PERFORM leave_turns(_task);
     END IF;
     _task.level := NULL;
     _task.position := NULL;
 END $$;
 
--- Saves a task with a new status, and ends its lease. Also updates the counts and the turns, and writes `_event` unless
--- it is NULL.
+-- Saves a task with a new status, ends its lease, and returns that status. Also updates the counts and the turns, wakes
+-- the workers, and writes `_event` unless it is NULL.
+--
+-- `_level` and `_position` say where a task is queued. By default, that is the end of its priority, or of the
+-- resumptions if it is a started workflow.
 CREATE FUNCTION set_status(_task tasks, _status status, _event text,
                            _level int DEFAULT NULL, _position bigint DEFAULT NULL)
 RETURNS status LANGUAGE plpgsql AS $$
 DECLARE
+    -- The counts of finished statuses are totals, which a requeue does not lower.
+    _counted_as status := CASE WHEN _task.status <= 'running' THEN _task.status END;
+    _returns_to_backlog boolean := _task.status = 'running' AND _status < 'running';
     _concerns_task_claims boolean;
 BEGIN
-    PERFORM record_change(_task, _event,
-                          CASE WHEN _task.status <= 'running' THEN _task.status END, _status, _task.prunable_bytes);
-    IF _task.is_step AND _task.status = 'running' AND _status < 'running' THEN
+    PERFORM record_change(_task, _event, _counted_as, _status, _task.prunable_bytes);
+    IF _task.is_step AND _returns_to_backlog THEN
+        -- A later claim must know whether the step had started before its deadline.
         UPDATE parents SET first_claimed_at = _task.started_at
         WHERE task = _task.id AND deadline IS NOT NULL AND first_claimed_at IS NULL;
     END IF;
+
     _task := dequeue(_task);
     _task.status := _status;
     _task.lease := NULL;
     _task.lease_until := NULL;
-    _task.is_suspect := _level IS NOT DISTINCT FROM suspect_level();
+    _task.is_suspect := (_level = suspect_level()) IS TRUE;
     IF _status >= 'queued' THEN
         _task.due_at := NULL;
     END IF;
@@ -84,10 +99,13 @@ BEGIN
             _task.level := level_of(_task.priority);
         END IF;
         _task.position := coalesce(_position, nextval('numbers'));
+        -- Suspects and resumptions take no turns.
         IF _task.group_name <> '' AND _task.level >= front_level() THEN
             PERFORM join_turns(_task.queue, ARRAY[(_task.name, _task.group_name, _task.level, _task.position)::lane]);
         END IF;
     END IF;
+
+    -- Claims of tasks start what is queued apart from resumptions, and promote what waits apart from started workflows.
     _concerns_task_claims := _task.level >= suspect_level() OR (_status < 'queued' AND NOT _task.workflow_started);
     PERFORM save(_task), CASE WHEN _concerns_task_claims THEN note_work(_task.queue) END;
     IF _task.workflow_started THEN
@@ -96,15 +114,17 @@ BEGIN
     RETURN _status;
 END $$;
 
--- By default, the task goes to the end of its priority.
+-- Queues a task whose wait begins now. `set_status` explains the arguments.
 CREATE FUNCTION make_ready(_task tasks, _event text, _level int DEFAULT NULL, _position bigint DEFAULT NULL)
 RETURNS status LANGUAGE plpgsql AS $$
 BEGIN
     _task.waiting_since := clock();
-    _task.is_reclaimed := _level IS NOT DISTINCT FROM suspect_level();
+    -- A suspect always counts as reclaimed.
+    _task.is_reclaimed := (_level = suspect_level()) IS TRUE;
     RETURN set_status(_task, 'queued', _event, _level, _position);
 END $$;
 
+-- Lets a task wait until `_due_at`, as `delayed`, `retrying` or `waiting`. With 'infinity', it waits for another task.
 CREATE FUNCTION delay(_task tasks, _status status, _due_at timestamptz, _event text) RETURNS status
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -114,12 +134,12 @@ BEGIN
     RETURN set_status(_task, _status, _event);
 END $$;
 
--- Returns the record of the current attempt of a task, which has failed.
+-- Returns the record of a task's current attempt, which has failed. It is NULL if `_kind` is, which means no failure.
 CREATE FUNCTION failure_of(_task tasks, _kind text, _message text) RETURNS jsonb
-RETURN jsonb_build_object(
+RETURN CASE WHEN _kind IS NOT NULL THEN jsonb_build_object(
     'number', _task.attempt, 'kind', _kind, 'message', _message, 'ended_at', to_millis(clock()),
     'started_at', to_millis(CASE _task.status WHEN 'running' THEN _task.started_at ELSE clock() END),
-    'worker', CASE _task.status WHEN 'running' THEN _task.worker END);
+    'worker', CASE _task.status WHEN 'running' THEN _task.worker END) END;
 
 CREATE FUNCTION last_failure(_failures jsonb[]) RETURNS jsonb IMMUTABLE RETURN _failures[cardinality(_failures)];
 
@@ -128,11 +148,12 @@ CREATE FUNCTION add_failure(INOUT _task tasks, _failure jsonb) LANGUAGE plpgsql 
 DECLARE
     _kind text := _failure ->> 'kind';
     _count int := cardinality(_task.failures);
+    _is_postponement boolean := _kind IN ('missing_key', 'undecodable');
+    _is_third_in_a_row boolean := _task.failures[_count] ->> 'kind' = _kind
+                                  AND _task.failures[_count - 1] ->> 'kind' = _kind;
 BEGIN
-    -- Repeated postponements must not displace the other failures.
-    IF _kind IN ('missing_key', 'undecodable') AND _task.failures[_count] ->> 'kind' = _kind
-       AND _task.failures[_count - 1] ->> 'kind' = _kind
-    THEN
+    -- Repeated postponements must not displace the other failures, so only the first and the latest are kept.
+    IF _is_postponement AND _is_third_in_a_row THEN
         _task.failures := trim_array(_task.failures, 1);
     END IF;
     _task.failures := last_items(_task.failures || _failure, max_failures());
@@ -148,18 +169,23 @@ BEGIN
         UNION ALL SELECT octet_length(entry) FROM history WHERE task = _task) AS details (bytes);
 END $$;
 
--- Returns how many bytes `prune` can free, or NULL for none. See `AdminStore::prune`.
--- The rest of a row, its index entries and the free space around them take about 700 bytes.
+-- Returns how many bytes `prune` can free, or NULL if that is no more than a small payload. See `AdminStore::prune`.
 CREATE FUNCTION prunable_size(_task tasks, _result bytea) RETURNS bigint STABLE
 RETURN nullif(greatest(
-    length(_task.payload) + CASE WHEN _task.has_report OR _task.workflow THEN size_of_details(_task.id) ELSE 0 END
-    + CASE WHEN coalesce(_task.idempotency_key, _task.unique_key) IS NULL
-           THEN 700 + coalesce(length(_result), 0)
-                + octet_length(concat(_task.metadata, _task.on_failure, _task.failures))
-           WHEN length(_result) > small_payload() THEN length(_result) ELSE 0 END,
+    length(_task.payload)
+    + CASE WHEN _task.has_report OR _task.workflow THEN size_of_details(_task.id) ELSE 0 END
+    + CASE
+        -- A task without a key is deleted. The rest of its row, its index entries and the free space around them take
+        -- about 700 bytes.
+        WHEN _task.idempotency_key IS NULL AND _task.unique_key IS NULL THEN
+            700 + coalesce(length(_result), 0) + octet_length(concat(_task.metadata, _task.on_failure, _task.failures))
+        -- One with a key keeps its row, and its result unless that is large.
+        WHEN length(_result) > small_payload() THEN length(_result)
+        ELSE 0 END,
     small_payload()), small_payload());
 
--- Returns true if the record must outlast its retention, because a requeue of its workflow may need it. See `KeptStep`.
+-- Returns true if the record must outlast its retention, because a requeue of its workflow may need it. That holds for
+-- a step that has succeeded after a requeue, and for a started child workflow that has not succeeded. See `KeptStep`.
 CREATE FUNCTION is_kept_step(_task tasks, _status status) RETURNS boolean IMMUTABLE
 RETURN _task.is_step AND CASE _status WHEN 'succeeded' THEN _task.requeues > 0 ELSE _task.workflow_started END;
 
@@ -167,17 +193,20 @@ RETURN _task.is_step AND CASE _status WHEN 'succeeded' THEN _task.requeues > 0 E
 -- handler, and releases its order and its keys.
 CREATE FUNCTION finish(_task tasks, _status status) RETURNS status LANGUAGE plpgsql AS $$
 DECLARE
-    _has_key boolean := coalesce(_task.idempotency_key, _task.unique_key) IS NOT NULL;
+    _has_key boolean := _task.idempotency_key IS NOT NULL OR _task.unique_key IS NOT NULL;
+    _latest_deletion timestamptz;
 BEGIN
     _task.finished_at := clock();
     _task.failing_since := NULL;
     _task.delete_at := _task.finished_at + millis(_task.retention_ms);
     IF _status = 'dead_lettered' THEN
-        -- Dead letters are listed by this time, in the order in which they have failed.
-        _task.delete_at := greatest(_task.finished_at + dead_letter_retention(), interval '1 us' + (
-            SELECT delete_at FROM tasks WHERE queue = _task.queue AND status = 'dead_lettered' AND delete_at IS NOT NULL
-            ORDER BY delete_at DESC LIMIT 1));
+        -- Dead letters are listed by `delete_at`, so each must have a later one than those before it.
+        SELECT delete_at INTO _latest_deletion FROM tasks
+        WHERE queue = _task.queue AND status = 'dead_lettered' AND delete_at IS NOT NULL
+        ORDER BY delete_at DESC LIMIT 1;
+        _task.delete_at := greatest(_task.finished_at + dead_letter_retention(), _latest_deletion + interval '1 us');
     ELSIF is_kept_step(_task, _status) THEN
+        -- From the end of its own retention on, workers check whether its workflow still needs it.
         UPDATE parents SET check_at = _task.delete_at WHERE task = _task.id;
         _task.delete_at := greatest(_task.delete_at, _task.finished_at + dead_letter_retention());
     ELSIF _task.requeues = 0 AND _task.retention_ms > 0 THEN
@@ -186,6 +215,7 @@ BEGIN
     END IF;
     PERFORM set_status(_task, _status, _status::text);
     IF _task.is_step OR _task.is_shared THEN
+        -- `failure_stage` needs the previous status, which this copy still has.
         PERFORM end_steps(ARRAY[_task.id], failure_stage(_task, _status));
     END IF;
     _task.status := _status;
@@ -194,6 +224,7 @@ BEGIN
         PERFORM enqueue_failure_handler(_task);
     END IF;
     IF _task.ordering = 'hold' AND _status = 'dead_lettered' THEN
+        -- No later task of its group starts while the dead letter exists.
         UPDATE order_members SET held_until = date_bin('1 ms', _task.delete_at, 'epoch') WHERE task = _task.id;
     ELSIF _task.ordering IS NOT NULL THEN
         PERFORM leave_order(ARRAY[_task.id]);
@@ -204,6 +235,8 @@ BEGIN
     RETURN _status;
 END $$;
 
+-- Ends a task that has failed permanently. It becomes a dead letter if its policy says so, and also if it is a workflow
+-- that a person must look at: an abandoned one, one past its pivot, or one that may not have cleaned up.
 CREATE FUNCTION fail(_task tasks, _failure jsonb) RETURNS status LANGUAGE plpgsql AS $$
 DECLARE
     -- The parent of a cancelled workflow may no longer wait for it, so its failure would go unnoticed.
@@ -215,6 +248,7 @@ BEGIN
                   CASE WHEN _becomes_dead_letter THEN 'dead_lettered' ELSE 'failed'::status END);
 END $$;
 
+-- Cancels a task whose place another one takes. Its last failure names that one.
 CREATE FUNCTION finish_as_superseded(_task tasks, _by text) RETURNS status
 RETURN finish(
     add_failure(_task,
@@ -222,17 +256,20 @@ RETURN finish(
                 || jsonb_build_object('superseded_by', _by)),
     'cancelled');
 
--- Makes a task ready, unless its time to live has ended or it must wait for an earlier task.
+-- Makes a due task ready, unless its time to live has ended or it must wait for an earlier task. Returns its new
+-- status.
 CREATE FUNCTION promote(_task tasks) RETURNS status LANGUAGE plpgsql AS $$
+DECLARE
+    -- Only a delayed call with a unique key can be due while an earlier task with that key is unfinished.
+    _may_follow_another boolean := _task.status = 'delayed' AND _task.unique_key IS NOT NULL
+                                   AND NOT _task.workflow_started;
 BEGIN
     IF has_expired(_task) THEN
         RETURN finish(_task, 'expired');
     ELSIF _task.status = 'retrying' THEN
         _task.attempt := least(_task.attempt + 1, max_counter());
         RETURN make_ready(_task, 'retried');
-    ELSIF _task.status = 'delayed' AND _task.unique_key IS NOT NULL
-          AND NOT _task.workflow_started AND NOT is_first(_task)
-    THEN
+    ELSIF _may_follow_another AND NOT is_first(_task) THEN
         RETURN delay(_task, 'waiting', 'infinity', _event => NULL);
     END IF;
     RETURN make_ready(_task, 'queued');

@@ -9,18 +9,19 @@
 -- Where a queued task of a group waits.
 CREATE TYPE lane AS (name text COLLATE "C", group_name text COLLATE "C", level int, position bigint);
 
--- The caller holds the lock of the queue, or has read its row in the same snapshot.
+-- The turns of a queue. The caller holds its lock, or has read its row in the same snapshot.
 CREATE FUNCTION turns_of(_queue queues) RETURNS SETOF turns LANGUAGE sql STABLE AS $$
     SELECT * FROM turns WHERE (queue, generation) = (_queue.id, _queue.generation)
 $$;
 
--- Counts a new queued task in each of these lanes.
+-- Counts a new queued task in each of these lanes. A lane that was empty joins its rotation at the back.
 CREATE FUNCTION join_turns(_queue int, _lanes lane[]) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
 BEGIN
     INSERT INTO turns AS old (queue, generation, group_name, name, level, queued, min_position, start_at)
     SELECT _queue, (SELECT generation FROM queue_with_id(_queue)), group_name, name, level, count(*), min(position),
+           -- Only a group with an override, a used rate or a cooldown can have to wait.
            CASE WHEN (SELECT true FROM group_overrides WHERE queue = _queue AND group_name = own.group_name)
                   OR (SELECT true FROM group_states WHERE queue = _queue AND group_name = own.group_name LIMIT 1)
                 THEN (group_gate(read_queue(_queue), limits_of(_queue, name), group_name)).start_at ELSE _now END
@@ -29,7 +30,7 @@ BEGIN
     SET queued = old.queued + excluded.queued, min_position = least(old.min_position, excluded.min_position);
 END $$;
 
--- For a task that leaves its lane without a start.
+-- Counts a task that leaves its lane without a start. A lane that becomes empty leaves its rotation.
 CREATE FUNCTION leave_turns(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _generation bigint := (read_queue(_task.queue)).generation;
@@ -45,7 +46,7 @@ BEGIN
     END IF;
 END $$;
 
--- Ends the turn of a group that has started no task.
+-- Moves a lane that has started no task to the back of its rotation. For a lane without a group, it does nothing.
 CREATE FUNCTION move_to_back(_queue queues, _name text, _group text, _level int) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     UPDATE turns
@@ -66,20 +67,23 @@ BEGIN
     WHERE (queue, generation, group_name) = (_id, _queue.generation, _group);
 END $$;
 
--- Rechecks the next batch of groups. Setting `recheck_after` to '' begins a recheck. After a partial batch it becomes
--- NULL.
+-- Rechecks the turns of the next batch of groups, after the limits of all groups have changed. `recheck_after` is '' at
+-- the beginning, then the last group that is done, and NULL at the end.
 CREATE FUNCTION continue_recheck(_queue queues) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _groups text[] := ARRAY(SELECT group_name FROM turns_of(_queue) WHERE group_name > _queue.recheck_after
                             ORDER BY group_name LIMIT batch_size());
+    _continue_after text := _groups[batch_size()];  -- NULL unless the batch is full
 BEGIN
-    PERFORM recheck_turns(_queue.id, unnest(_groups));
-    UPDATE queues SET recheck_after = _groups[batch_size()] WHERE id = _queue.id;
+    PERFORM recheck_turns(_queue.id, own) FROM unnest(_groups) AS own;
+    UPDATE queues SET recheck_after = _continue_after WHERE id = _queue.id;
 END $$;
 
--- Without the lock, the caller's copy of the queue may have an earlier generation.
+-- Returns true if a group has queued tasks, and is not stopped indefinitely. It needs no lock, so the caller's copy of
+-- the queue may have an earlier generation.
 CREATE FUNCTION has_turns(_queue queues) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
+    -- Reading the index backwards finds the live rows before the dead ones.
     PERFORM FROM turns WHERE queue = _queue.id AND generation >= _queue.generation AND start_at < 'infinity'
     ORDER BY generation DESC, level DESC, name DESC, start_at DESC LIMIT 1;
     RETURN FOUND;
@@ -88,6 +92,7 @@ END $$;
 -- Returns the rotations in the order of their levels. This is a loose index scan, with one lookup for each.
 CREATE FUNCTION rotations(_queue queues) RETURNS TABLE (level int, name text) LANGUAGE sql STABLE AS $$
     WITH RECURSIVE found (level, name) AS (
+        -- A row that sorts before all rotations, and is dropped at the end.
         SELECT front_level() - 1, '' COLLATE "C"
         UNION ALL
         SELECT next.* FROM found, LATERAL (
@@ -98,6 +103,7 @@ CREATE FUNCTION rotations(_queue queues) RETURNS TABLE (level int, name text) LA
     SELECT * FROM found WHERE level >= front_level()
 $$;
 
+-- The turns of one rotation that may start by `_until`, in their order.
 CREATE FUNCTION rotation(_queue queues, _level int, _name text, _until timestamptz) RETURNS SETOF turns
 LANGUAGE sql STABLE AS $$
     SELECT * FROM turns_of(_queue)

@@ -368,6 +368,7 @@ impl Schedules {
                 latest: None,
                 missed: 0,
                 tasks: vec![schedule.spec.task_before(until_next_run)],
+                overlap: schedule.spec.overlap,
                 requested_by: Some(self.client.actor(&*self.reason)),
             };
             if let Some(RunOutcome::Applied(mut tasks)) =

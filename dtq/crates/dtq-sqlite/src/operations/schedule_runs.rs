@@ -2,13 +2,11 @@
 
 use dtq_core::store::{
     DueSchedule, RunOutcome, SCHEDULE_VISIBILITY_TIMEOUT, SCHEDULES_PER_CLAIM, ScheduleRun, UNDECLARED_RETENTION,
-    schedule_text,
 };
 use dtq_core::types::{AuditAction, OverlapPolicy, QueueName, Status, TaskId, Timestamp};
 use rusqlite::params;
 
 use super::enqueue;
-use super::schedules::StoredSchedule;
 use crate::errors::JobResult;
 use crate::task_format::{Head, LocalId, TaskFlags, millis};
 use crate::transaction::{QueueTxn, Txn};
@@ -68,7 +66,7 @@ pub(super) fn run_schedule(txn: &mut Txn<'_>, run: &ScheduleRun) -> JobResult<Ru
         }
         _ => false,
     };
-    let would_overlap = previous.is_some() && skips_overlaps(&stored, run);
+    let would_overlap = previous.is_some() && run.overlap == OverlapPolicy::Skip;
     let skipped = !run.tasks.is_empty() && run.requested_by.is_none() && (would_overlap || would_pile_up);
     stored.skipped += i64::from(run.missed);
     let mut enqueued_ids = Vec::new();
@@ -97,11 +95,6 @@ pub(super) fn run_schedule(txn: &mut Txn<'_>, run: &ScheduleRun) -> JobResult<Ru
     }
     queue_txn.save_schedule(&stored)?;
     Ok(if skipped { RunOutcome::Skipped } else { RunOutcome::Applied(enqueued_ids) })
-}
-
-fn skips_overlaps(stored: &StoredSchedule, run: &ScheduleRun) -> bool {
-    let spec = schedule_text::read(run.id.clone(), &stored.spec, stored.payload.clone());
-    spec.is_some_and(|spec| spec.overlap == OverlapPolicy::Skip)
 }
 
 fn unfinished(txn: &QueueTxn<'_>, id: &TaskId) -> JobResult<Option<Head>> {

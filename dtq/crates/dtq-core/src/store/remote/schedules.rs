@@ -81,6 +81,7 @@ fn attach_run(store: &dyn Transport, request: &mut Request, run: &ScheduleRun) -
         "latest": run.latest.map(instant),
         "missed": run.missed,
         "count": run.tasks.len(),
+        "skips_overlaps": run.overlap == OverlapPolicy::Skip,
         "task": task.map(|task| store.encode_run(task)),
         "payload": payload,
         "audit": run.requested_by.as_ref().map(|actor| audit(AuditAction::RunSchedule, &run.id.to_string(), actor)),

@@ -206,6 +206,7 @@ fn compute(due_schedule: &DueSchedule, busy_since: Timestamp) -> Result<Schedule
         latest: runs.last().copied(),
         missed,
         tasks: runs.iter().map(|_| spec.task_before(next.unwrap_or(Timestamp::MAX).since(*now))).collect(),
+        overlap: spec.overlap,
         requested_by: None,
     })
 }
