@@ -13,6 +13,7 @@ mod large_payloads;
 mod limits;
 mod listing;
 mod lost_history;
+mod lua_errors;
 mod notifications;
 mod requeue;
 mod server_failures;

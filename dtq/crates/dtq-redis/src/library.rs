@@ -181,6 +181,19 @@ impl Text {
         let (first, file) = files.rfind(|(first, _)| *first <= line)?;
         Some(format!("{file}:{}", line - first + 1))
     }
+
+    /// Replaces each `mark` in a message, and the line number after it, with the file and line.
+    fn name_lines(&self, message: &str, mark: &str) -> String {
+        let mut named = String::with_capacity(message.len());
+        let mut rest = message;
+        while let Some((before, from)) = rest.split_once(mark) {
+            let (line, after) = from.split_at(from.bytes().take_while(u8::is_ascii_digit).count());
+            let location = line.parse().ok().and_then(|line| self.location(line));
+            named.extend([before, location.as_deref().unwrap_or(line)]);
+            rest = after;
+        }
+        named + rest
+    }
 }
 
 fn functions() -> Loadable {
@@ -212,7 +225,7 @@ fn functions() -> Loadable {
 }
 
 /// Returns the code of one operation for EVALSHA.
-fn script(Function { operation: name, code, access, .. }: &Function) -> Script {
+fn script_text(Function { operation: name, code, access, .. }: &Function) -> Text {
     let mut text = Text::common();
     text.add("operation", &format!("operations/{name}.lua"), code);
     if *access == Access::Write {
@@ -221,7 +234,7 @@ fn script(Function { operation: name, code, access, .. }: &Function) -> Script {
         text.code.push_str("redis.call('PERSIST', KEYS[1])\n");
     }
     text.code.push_str("return modules['operation'](KEYS, ARGV)\n");
-    Script::new(text.code)
+    text
 }
 
 impl Library {
@@ -236,22 +249,6 @@ impl Library {
         let mut command = redis::cmd("FUNCTION");
         command.arg("LOAD").arg(&LOADABLE.text.code);
         command
-    }
-
-    /// Replaces line numbers of the joined code in an error message with files and lines.
-    pub(crate) fn name_lines(&self, message: &str) -> String {
-        const MARK: &str = "user_function:";
-        let mut named = String::with_capacity(message.len());
-        let mut rest = message;
-        while let Some(at) = rest.find(MARK) {
-            let (before, from) = rest.split_at(at);
-            let digits = from[MARK.len()..].bytes().take_while(u8::is_ascii_digit).count();
-            let (line, after) = from[MARK.len()..].split_at(digits);
-            let location = line.parse().ok().and_then(|line| LOADABLE.text.location(line));
-            named.extend([before, location.as_deref().unwrap_or(line)]);
-            rest = after;
-        }
-        named + rest
     }
 }
 
@@ -292,7 +289,17 @@ impl Function {
 
     /// Returns the script that [`Function::as_script`] calls.
     pub(crate) fn script(&self) -> &Script {
-        self.script.get_or_init(|| script(self))
+        self.script.get_or_init(|| Script::new(script_text(self).code))
+    }
+
+    /// Replaces line numbers of the joined code in an error of this operation with files and lines.
+    pub(crate) fn name_lines(&self, message: &str) -> String {
+        const IN_SCRIPT: &str = "user_script:";
+        if message.contains(IN_SCRIPT) {
+            script_text(self).name_lines(message, IN_SCRIPT)
+        } else {
+            LOADABLE.text.name_lines(message, "user_function:")
+        }
     }
 }
 
@@ -309,8 +316,8 @@ mod tests {
         let message =
             format!("ERR user_function:{line}: attempt to index a nil value script: x, on @user_function:{line}.");
         let named = format!("ERR queue.lua:{own}: attempt to index a nil value script: x, on @queue.lua:{own}.");
-        assert_eq!(LIBRARY.name_lines(&message), named);
-        assert_eq!(LIBRARY.name_lines("ERR user_function:"), "ERR ");
+        assert_eq!(LIBRARY.claim.name_lines(&message), named);
+        assert_eq!(LIBRARY.claim.name_lines("ERR user_function:"), "ERR ");
     }
 
     /// Lua would report these mistakes only when a call reaches them.

@@ -68,10 +68,13 @@ fn is_loaded(error: &RedisError) -> bool {
 }
 
 /// Adds the file and line of the library to an error.
-fn in_library(error: StoreError) -> StoreError {
+fn in_library(function: &Function, error: StoreError) -> StoreError {
     match error {
         StoreError::Rejected { operation, store, detail, .. } => {
-            StoreError::rejected(operation, store, LIBRARY.name_lines(&detail))
+            StoreError::rejected(operation, store, function.name_lines(&detail))
+        }
+        StoreError::Corrupt { operation, store, detail, .. } => {
+            StoreError::corrupt(operation, store, function.name_lines(&detail))
         }
         other => other,
     }
@@ -161,11 +164,12 @@ impl Connections {
         if self.functions.is_enabled() {
             let answer =
                 self.on_shared(operation, async |connection| self.call_function(operation, call, connection).await);
-            if let Some(answer) = answer.await.map_err(in_library)? {
+            if let Some(answer) = answer.await.map_err(|error| in_library(function, error))? {
                 return Ok(answer);
             }
         }
-        self.eval(operation, function.script(), &function.as_script(call)).await
+        let answer = self.eval(operation, function.script(), &function.as_script(call)).await;
+        answer.map_err(|error| in_library(function, error))
     }
 
     /// Calls a function. Returns `None` if the server does not load the library, or loses it again immediately.

@@ -37,7 +37,8 @@ function actions.apply(q, action, request)
   local discarded = 0
   local bytes = 0
   for i, target in ipairs(request.targets) do
-    local task = tasks.find(q, queue.local_id(target.id))
+    q.task_id = queue.local_id(target.id)
+    local task = tasks.find(q, q.task_id)
     local outcome, other = refusal_of(action, task, target.finished_at)
     if not outcome then
       if request.dry_run then
@@ -55,6 +56,7 @@ function actions.apply(q, action, request)
     if task then bytes = bytes + #task.payload end
     if bytes >= ready.BYTES then break end
   end
+  q.task_id = false
 
   if request.audit and not request.dry_run then
     if discarded > 0 then queue.audit(q, request.audit, discarded, 'discard') end

@@ -10,7 +10,8 @@ local tasks = require('tasks')
 
 local backlog = {}
 
--- Adds an entry with the fewest fields that its options permit, see ready.lua.
+-- Adds an entry with the fewest fields that its options permit (see ready.lua), and returns its name. `add` is
+-- `ready.add` or `ready.add_parked`.
 local function add_fields(q, add, priority, name, payload, options, text)
   if options.ttl then return add(q, priority, name, payload, 'options', text) end
   local head = tasks.head(name, text)
@@ -24,7 +25,8 @@ end
 -- Readers take the time at which a task became ready from its entry's name. After the clock was set back, that time is
 -- in the future. The entry is then added again, with the true time in its options.
 function backlog.add_entry(q, priority, name, payload, options, text)
-  local is_parked = ready.PARKED[priority] and not options.reclaimed and (options.group or limits.parks(q, name))
+  local can_be_parked = ready.PARKED[priority] and not options.reclaimed
+  local is_parked = can_be_parked and (options.group or limits.parks(q, name))
   local add = is_parked and ready.add_parked or ready.add
   local entry = add_fields(q, add, priority, name, payload, options, text)
   if not options.ready and ready.is_ahead(q, priority, entry) then
@@ -37,9 +39,9 @@ function backlog.add_entry(q, priority, name, payload, options, text)
 
   local task = { id = options.id or ready.first_id(entry), entry = entry, name = name, options = options, record = {} }
   if is_parked then limits.park(q, task) end
-  if options.ttl and not options.reclaimed and tonumber(priority) < ready.RESUMED then
-    due.add_expiry(q, task.id, tasks.deadline(task))
-  end
+  -- Reclaimed tasks and resumptions have already started, so their time to live does not apply.
+  local can_expire = options.ttl and not options.reclaimed and tonumber(priority) < ready.RESUMED
+  if can_expire then due.add_expiry(q, task.id, tasks.deadline(task)) end
   return entry
 end
 
@@ -54,7 +56,8 @@ function backlog.make_ready(q, task, priority, time)
 
   local entry = backlog.add_entry(q, queue.integer(priority), task.name, task.payload, options, cjson.encode(options))
   tasks.write_ready(q, task, entry)
-  if priority >= ready.RESUMED then
+  local is_resumption = priority >= ready.RESUMED
+  if is_resumption then
     redis.call('ZREM', q.root .. 'timers', task.id)
     queue.notify_resumptions(q)
   else
@@ -112,13 +115,16 @@ end
 function backlog.expire_ready(q, expire)
   local bytes = 0
   due.take_expiries(q, function(id)
+    q.task_id = id
     local task = tasks.find_unfinished(q, id)
     -- A task with a defect does not expire: the claim that finds it makes it a dead letter.
-    if task and task.status == 'queued' and not task.defect and tasks.is_expired(q, task) then
+    local can_expire = task and task.status == 'queued' and not task.defect
+    if can_expire and tasks.is_expired(q, task) then
       backlog.withdraw(q, task)
       expire(q, task)
       bytes = bytes + #task.payload
     end
+    q.task_id = false
     return bytes < ready.BYTES
   end)
   if q.ended then queue.flush(q) end -- This claim must not read their entries.
@@ -140,10 +146,13 @@ function backlog.promote_due(q, promote, others)
   end, others)
 
   for _, task in ipairs(found) do
+    q.task_id = task.id
     due.update_urgent(q, task, false)
-    -- The expiry of a step may have made its workflow ready.
-    if not task.record.suspended or tasks.find_unfinished(q, task.id).record.status then promote(task) end
+    -- Since a suspended workflow was read, the expiry of one of its steps may have made it ready.
+    local is_already_ready = task.record.suspended and not tasks.find_unfinished(q, task.id).record.status
+    if not is_already_ready then promote(task) end
   end
+  q.task_id = false
   due.flush(q)
 end
 

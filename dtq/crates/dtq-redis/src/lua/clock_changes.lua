@@ -29,8 +29,8 @@ local NEXT_STAGE = { delayed = 'retrying', retrying = 'waiting', waiting = 'sche
 
 -- Restarts the leases that began in the future. The server reports no idle time for them.
 local function restart_leases(q, priorities)
-  for priority in string.gmatch(priorities, '%d+') do
-    local stream = q.root .. 'p' .. priority
+  for priority in ready.each(priorities) do
+    local stream = ready.key(q, priority)
     local from = '-'
     repeat
       -- Fails if the stream or its consumer group is missing, in which case no entry is pending.

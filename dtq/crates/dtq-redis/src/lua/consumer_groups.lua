@@ -25,7 +25,7 @@ end
 -- Creates the consumer group of a stream.
 local function replace(q, priority)
   -- Fails if the group already exists.
-  redis.pcall('XGROUP', 'CREATE', q.root .. 'p' .. priority, ready.GROUP, '0', 'MKSTREAM')
+  redis.pcall('XGROUP', 'CREATE', ready.key(q, priority), ready.GROUP, '0', 'MKSTREAM')
   if ready.UNPARKED[priority] then begin_rebuild(q, priority) end
 end
 
@@ -47,7 +47,7 @@ end
 -- Checks the streams of parked tasks. No claim uses them while all lanes are at their limits, or are lost.
 function consumer_groups.check(q, priorities)
   for priority in string.gmatch(priorities, ready.PARKED_PATTERN) do
-    local stream = q.root .. 'p' .. priority
+    local stream = ready.key(q, priority)
     local length = redis.call('XLEN', stream)
     if length > 0 then
       local group = ready.group(stream)
@@ -64,7 +64,7 @@ end
 function consumer_groups.rebuild(q, count)
   local all = config.read(q)
   local priority, from = next(all.rebuilding)
-  local page = redis.call('XRANGE', q.root .. 'p' .. priority, from, '+', 'COUNT', count)
+  local page = redis.call('XRANGE', ready.key(q, priority), from, '+', 'COUNT', count)
   for _, found in ipairs(page) do
     local task = tasks.open(priority .. '-' .. found[1], found[2])
     if not ready.owner(q, task.entry) then

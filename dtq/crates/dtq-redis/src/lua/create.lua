@@ -13,7 +13,7 @@ local workflows = require('workflows')
 
 local create = {}
 
--- Returns the time at which a task becomes ready; nil if it is ready now. `from`: when its delay begins.
+-- Returns the time at which a task becomes ready; nil if it is ready now. `from`: when its delay begins, if not now.
 local function due_time(q, how, from)
   local time = how.at
   if not time and how.delay then time = (from or q.now) + how.delay end
@@ -24,17 +24,18 @@ end
 -- Returns the reply for an existing task: `<word> <id>`, or `<word>_other <id>` if that task has other arguments.
 local function existing(word, owner, payload, options, id)
   local is_other = owner and not tasks.has_payload(owner, payload, options)
-  return word .. (is_other and '_other ' or ' ') .. id
+  if is_other then word = word .. '_other' end
+  return word .. ' ' .. id
 end
 
 -- Returns the reply if a call is merged into another task. Otherwise returns nil, and true if that task needs a
 -- successor.
 local function merge(q, priority, name, payload, options, how)
-  local task, continues = merging.merge(q, name, {
+  local task, needs_successor = merging.merge(q, name, {
     payload = payload, options = options, priority = tonumber(priority),
     time = due_time(q, how) or q.now, is_fixed = (how.at or 0) > q.now, delay = how.delay, max_wait = how.max_wait,
   })
-  if not task or continues then return nil, continues end
+  if not task or needs_successor then return nil, needs_successor end
   keys.merge(q, task.id, name, options)
   latest_calls.set(q, task.id, name, options)
   return 'existing ' .. task.id
@@ -44,43 +45,80 @@ end
 function create.duplicate(q, name, payload, options)
   local task = options.idempotency_key and keys.find(q, name, options.idempotency_key)
   if not task then return nil end
-  if not task.ended then workflows.join(q, task, options) end
-  return existing(task.ended and 'existing' or 'in_progress', task, payload, options, task.id)
+  if task.ended then return existing('existing', task, payload, options, task.id) end
+  workflows.join(q, task, options)
+  return existing('in_progress', task, payload, options, task.id)
 end
 
--- A dropped step does not count, because a call that joins it revives it.
+-- Returns whether a task will end as cancelled. A dropped step does not count, because a call that joins it revives it.
 local function is_being_cancelled(q, task)
   return task.record.cancel and not task.record.dropped and not workflows.has_committed(q, task)
 end
 
--- Returns the reply if another task has the unique key of the new task. Otherwise returns nil, and whether the new task
--- is the successor of a task that continues from its checkpoint. The depth limit does not apply to such a successor.
--- `tail`: see `order.tail`.
-local function conflict(q, priority, name, payload, options, how, tail)
-  if options.merges then
-    if not tail.is_empty then return merge(q, priority, name, payload, options, how) end
-  elseif options.unique_key then
-    local owner, id = keys.unique_owner(q, name, options)
-    local is_cancelled = owner and is_being_cancelled(q, owner)
-    if not id or (is_cancelled and not tasks.is_started_workflow(owner)) then return nil end
-    if owner then workflows.join(q, owner, options) end
-    return existing(is_cancelled and 'in_progress' or 'existing', owner or tasks.find(q, id), payload, options, id)
-  end
+-- Returns the reply if another task has the unique key of the new task, and otherwise nil.
+local function unique_conflict(q, name, payload, options)
+  local owner, id = keys.unique_owner(q, name, options)
+  if not id then return nil end
+  -- A finished task keeps the key until its `unique_period` ends.
+  if not owner then return existing('existing', tasks.find(q, id), payload, options, id) end
+
+  local is_cancelled = is_being_cancelled(q, owner)
+  -- A task that is being cancelled gives up its key, but a workflow keeps it while it cleans up.
+  if is_cancelled and not tasks.is_started_workflow(owner) then return nil end
+  workflows.join(q, owner, options)
+  return existing(is_cancelled and 'in_progress' or 'existing', owner, payload, options, id)
 end
 
--- Returns a new task that is not ready yet.
+-- Returns the reply if the new task is merged into another one, or if another one has its unique key. Otherwise returns
+-- nil, and whether it is the successor of a task that continues from its checkpoint. `tail`: see `order.tail`.
+local function conflict(q, priority, name, payload, options, how, tail)
+  if options.merges then
+    if tail.is_empty then return nil end
+    return merge(q, priority, name, payload, options, how)
+  end
+  if options.unique_key then return unique_conflict(q, name, payload, options) end
+  return nil
+end
+
+-- Reserves an id for a task that is not ready yet, and returns the task. The caller stores it.
 function create.reserve(q, priority, name, payload, options)
   local id = ready.reserve(q, priority)
   if ready.is_ahead(q, priority, id) then options.enqueued = q.now end
   return { id = id, attempt = 1, name = name, payload = payload, options = options, record = {} }
 end
 
+-- Stores a new task as waiting, delayed or ready. Returns its id, and its due time unless it is ready. `tail`: see
+-- `order.tail`; false or nil if the task has no order.
+local function store(q, priority, name, payload, options, text, how, tail)
+  local is_delayed = due_time(q, how) ~= nil
+  local must_wait = tail and order.must_wait(q, tail, name, options)
+  -- A task that merges calls spends its delay first. `order.promote` then lets it wait for its predecessor.
+  local delays_first = is_delayed and options.merges
+  if must_wait and not delays_first then
+    local task = create.reserve(q, priority, name, payload, options)
+    order.wait(q, task)
+    return task.id, due.NEVER
+  end
+
+  if is_delayed then
+    local task = create.reserve(q, priority, name, payload, options)
+    -- The delay counts from the time in the id, which readers show as the time of the enqueue.
+    local enqueued_at = options.enqueued or math.min(ready.time(task.id), q.now + 1)
+    local time = due_time(q, how, enqueued_at)
+    backlog.delay(q, task, 'delayed', time, how.delay)
+    return task.id, time
+  end
+
+  local entry = backlog.add_entry(q, priority, name, payload, options, text)
+  return ready.first_id(entry), nil
+end
+
 -- Stores a task, unless another task owns one of its keys or the queue is full.
--- text   the options as JSON
--- how    see operations/enqueue.lua
--- full   if the queue is at its depth limit: the reply that refuses a new task
+-- text      the options as JSON
+-- how       see operations/enqueue.lua
+-- refusal   if the queue is at its depth limit: the reply that refuses a new task
 -- Returns the reply. For a new task, returns its id, `true`, and its due time if it is not ready.
-function create.enqueue(q, priority, name, payload, options, text, how, full)
+function create.enqueue(q, priority, name, payload, options, text, how, refusal)
   priority = tostring(priority)
   if string.find(how, '^simple') then
     how = {}
@@ -91,29 +129,15 @@ function create.enqueue(q, priority, name, payload, options, text, how, full)
     options.ttl_from = math.max(0, q.now - how.age)
     text = cjson.encode(options)
   end
+
   local tail = order.applies(options) and order.tail(q, name, options)
   local duplicate = create.duplicate(q, name, payload, options)
   if duplicate then return duplicate end
-  local answer, needs_successor = conflict(q, priority, name, payload, options, how, tail)
-  if answer then return answer end
-  if full and not needs_successor then return full end
+  local reply, is_successor = conflict(q, priority, name, payload, options, how, tail)
+  if reply then return reply end
+  if refusal and not is_successor then return refusal end -- The depth limit does not apply to such a successor.
 
-  local time = due_time(q, how)
-  local id
-  if tail and order.must_wait(q, tail, name, options) and not (time and options.merges) then
-    local task = create.reserve(q, priority, name, payload, options)
-    id = task.id
-    time = due.NEVER
-    order.wait(q, task)
-  elseif time then
-    local task = create.reserve(q, priority, name, payload, options)
-    id = task.id
-    -- The delay counts from the time in the id, which readers show as the time of the enqueue.
-    time = due_time(q, how, options.enqueued or math.min(ready.time(id), q.now + 1))
-    backlog.delay(q, task, 'delayed', time, how.delay)
-  else
-    id = ready.first_id(backlog.add_entry(q, priority, name, payload, options, text))
-  end
+  local id, time = store(q, priority, name, payload, options, text, how, tail)
   if tail then order.join(tail, id) end
   if options.merges then latest_calls.set(q, id, name, options) end
   keys.take(q, id, name, options)

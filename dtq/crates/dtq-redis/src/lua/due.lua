@@ -17,8 +17,9 @@
 
 local queue = require('queue')
 
--- NEVER: the due time of a workflow without a timer, as `Timestamp::NEVER`.
-local due = { NEVER = 99999999999999 }
+-- NEVER: the due time of a workflow without a timer, as `Timestamp::NEVER`. CANCELLED_TIMER: the score in `timers` of a
+-- due workflow whose cancellation was requested.
+local due = { NEVER = 99999999999999, CANCELLED_TIMER = 0 }
 
 -- The former time of a member, if the caller does not know it. It may have been the earliest, so `next` is computed
 -- again.
@@ -63,24 +64,25 @@ function due.find(q, id)
   end
 end
 
--- Updates `next`, given the earliest times that were added and removed. Idle workers sleep until the old `next`, so one
--- is notified if the new one is earlier. That is unnecessary after `due.watch`, whose caller sends the new time in its
--- reply.
-local function update_next(q, added, removed)
-  local before = tonumber(redis.call('GET', q.root .. 'next')) or due.NEVER
-  local first = math.min(before, added)
-  -- The sets are read only if the earliest time may have been removed.
-  if removed <= before and removed < due.NEVER then
-    first = due.NEVER
-    for _, set in ipairs(SETS) do
-      first = math.min(first, redis.call('ZRANGE', q.root .. set, '0', '0', 'WITHSCORES')[2] or first)
-    end
-  end
+-- Returns the first time in the stored sets, or NEVER.
+local function read_first_time(q)
+  local first = due.NEVER
+  for _, set in ipairs(SETS) do first = math.min(first, queue.first_score(q.root .. set) or due.NEVER) end
+  return first
+end
 
-  if first == before then return end
-  if first == due.NEVER then return redis.call('DEL', q.root .. 'next') end
-  redis.call('SET', q.root .. 'next', queue.digits(first))
-  if not q.is_watched and first < before then queue.notify(q) end
+-- Updates `next`, given the earliest times that were added and removed, each of which is NEVER if there was none.
+local function update_next(q, first_added, first_removed)
+  local old = tonumber(redis.call('GET', q.root .. 'next')) or due.NEVER
+  local may_have_removed_old = first_removed <= old and first_removed < due.NEVER
+  local new = math.min(old, first_added)
+  if may_have_removed_old then new = read_first_time(q) end
+
+  if new == old then return end
+  if new == due.NEVER then return redis.call('DEL', q.root .. 'next') end
+  redis.call('SET', q.root .. 'next', queue.digits(new))
+  -- Idle workers sleep until the old time. After `due.watch`, the reply tells one of them the new time.
+  if new < old and not q.is_watched then queue.notify(q) end
 end
 
 -- Computes `next` from the sets.
@@ -90,7 +92,8 @@ function due.refresh(q) update_next(q, due.NEVER, UNKNOWN_TIME) end
 function due.flush(q)
   if not q.due then return end
   for set, times in pairs(q.due) do queue.write_times(q.root .. set, times) end
-  if math.min(q.first_added, q.first_removed) < due.NEVER then update_next(q, q.first_added, q.first_removed) end
+  local may_change_next = q.first_added < due.NEVER or q.first_removed < due.NEVER
+  if may_change_next then update_next(q, q.first_added, q.first_removed) end
   q.due = nil
 end
 
@@ -128,7 +131,8 @@ end
 -- Gives a task its time among the urgent ones if it belongs there, or removes it if `time` is false.
 function due.update_urgent(q, task, time)
   local priority = task.options.priority or tonumber(string.sub(task.id, 1, 1))
-  local score = priority > 0 and time and priority * PRIORITY_SPAN + math.min(time, due.NEVER)
+  local score = false
+  if time and priority > 0 then score = priority * PRIORITY_SPAN + math.min(time, due.NEVER) end
   change(q, URGENT, task.id, due.NEVER, score)
 end
 
@@ -164,13 +168,14 @@ function due.set_timer(q, task, time)
   if time >= due.NEVER then return end
   local is_due = time <= q.now
   local score = time
-  if is_due and task.record.cancel then score = 0 end
+  if is_due and task.record.cancel then score = due.CANCELLED_TIMER end
   redis.call('ZADD', q.root .. 'timers', score, task.id)
-  if is_due or redis.call('ZRANGE', q.root .. 'timers', 0, 0)[1] == task.id then queue.notify_resumptions(q) end
+  local needs_worker = is_due or redis.call('ZRANGE', q.root .. 'timers', 0, 0)[1] == task.id
+  if needs_worker then queue.notify_resumptions(q) end
 end
 
--- Returns the first time after the changes of this call, for a worker that learns of it from the reply. `stored`: the
--- value of `next` that the call has read.
+-- Writes the changes of this call, and returns the first due time or NEVER. It notifies no worker, because the caller
+-- sends that time in its reply. `stored`: the value of `next` that the call has read, if there was one.
 function due.watch(q, stored)
   if not q.due then return stored or due.NEVER end
   q.is_watched = true
@@ -178,8 +183,21 @@ function due.watch(q, stored)
   return tonumber(redis.call('GET', q.root .. 'next')) or due.NEVER
 end
 
+-- Returns up to BATCH due members of a set, earliest first.
 local function read_due(q, set)
   return redis.call('ZRANGEBYSCORE', q.root .. set, '-inf', q.now_text, 'LIMIT', '0', queue.integer(queue.BATCH))
+end
+
+-- Sorts ids by their due times. `pages`: the same ids, in one sorted list for each set.
+local function sort_by_time(q, ids, pages, set_of)
+  local time_of = {}
+  for _, page in ipairs(pages) do
+    local set = set_of[page[1]]
+    local times = redis.call('ZMSCORE', q.root .. set, unpack(page))
+    -- The fraction keeps the order within one ms.
+    for i, id in ipairs(page) do time_of[id] = (times[i] or 0) + i / (queue.BATCH + 1) end
+  end
+  table.sort(ids, function(one, other) return time_of[one] < time_of[other] end)
 end
 
 -- Returns the ids of up to BATCH due tasks of each status, earliest first, and the set of each by id.
@@ -197,15 +215,7 @@ local function due_tasks(q)
       end
     end
   end
-  if #pages < 2 then return ids, set_of end
-
-  local time_of = {}
-  for _, page in ipairs(pages) do
-    local times = redis.call('ZMSCORE', q.root .. set_of[page[1]], unpack(page))
-    -- The fraction keeps the order within one ms.
-    for i, id in ipairs(page) do time_of[id] = (times[i] or 0) + i / (queue.BATCH + 1) end
-  end
-  table.sort(ids, function(one, other) return time_of[one] < time_of[other] end)
+  if #pages > 1 then sort_by_time(q, ids, pages, set_of) end
   return ids, set_of
 end
 
@@ -213,9 +223,10 @@ end
 local function read_urgent(q)
   local ids = {}
   for priority = 9, 1, -1 do
-    local first = priority * PRIORITY_SPAN
-    ids = queue.extend(ids, redis.call('ZRANGEBYSCORE', q.root .. URGENT, queue.digits(first),
-      queue.digits(first + q.now), 'LIMIT', '0', queue.integer(queue.BATCH - #ids)))
+    local offset = priority * PRIORITY_SPAN
+    local from, to = queue.digits(offset), queue.digits(offset + q.now)
+    local count = queue.integer(queue.BATCH - #ids)
+    queue.extend(ids, redis.call('ZRANGEBYSCORE', q.root .. URGENT, from, to, 'LIMIT', '0', count))
     if #ids == queue.BATCH then break end
   end
   return ids
@@ -227,12 +238,12 @@ local function with_urgent_first(q, ids, set_of)
   for _, id in ipairs(read_urgent(q)) do
     if not set_of[id] then
       local status, time = due.find(q, id)
-      set_of[id] = status and time <= q.now and OF_STATUS[status]
+      if status and time <= q.now then set_of[id] = OF_STATUS[status] end
     end
     if set_of[id] then
       all[#all + 1] = id
     else
-      change(q, URGENT, id, due.NEVER, false)
+      change(q, URGENT, id, due.NEVER, false) -- The hint is outdated.
     end
   end
   local is_urgent = queue.set_of(all)
@@ -256,17 +267,19 @@ end
 function due.take(q, take_task, others)
   for _, member in ipairs(read_due(q, OTHERS)) do
     due.remove(q, member)
-    local kind = KINDS[string.sub(member, 1, 1)]
-    if kind then others[kind](string.sub(member, 2)) end
+    local kind, name = KINDS[string.sub(member, 1, 1)], string.sub(member, 2)
+    if kind then others[kind](name) end
   end
 
   local ids, set_of = due_tasks(q)
-  if #ids >= queue.BATCH then ids = with_urgent_first(q, ids, set_of) end
+  local may_leave_some = #ids >= queue.BATCH
+  if may_leave_some then ids = with_urgent_first(q, ids, set_of) end
   for _, id in ipairs(ids) do
     change(q, set_of[id], id, UNKNOWN_TIME, false)
     if not take_task(id) then break end
   end
-  if not q.due then due.refresh(q) end -- Another program has removed the members.
+  -- If `next` was due but no member is, another program has removed them.
+  if not q.due then due.refresh(q) end
 end
 
 return due

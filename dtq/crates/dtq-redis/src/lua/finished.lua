@@ -37,17 +37,20 @@ local function unprunable_key(q, status) return q.root .. 'finished:' .. status 
 local function keys_of(q, status) return { prunable_key(q, status), unprunable_key(q, status) } end
 local function has_key(task) return task.options.idempotency_key or task.options.unique_key end
 
--- A workflow may need the record of a task that was requeued, and that of a child workflow that did not succeed.
+-- Returns whether a record may be pruned. A workflow may need the record of a task that was requeued, and that of a
+-- child workflow that did not succeed.
 local function is_prunable(task, status)
-  return not (status == 'dead_lettered' or task.options.requeued or tasks.is_kept_step(task, status))
+  return status ~= 'dead_lettered' and not task.options.requeued and not tasks.is_kept_step(task, status)
 end
 
 -- Returns how many bytes pruning frees. `size`: the length of the record.
 local function prunable_size(q, task, size, result)
   if not has_key(task) then return size + reports.size(q, task) + OVERHEAD end
+  -- A task with a key keeps its record, and loses only its payload, its reports and a large result.
   local bytes = #task.payload + reports.size(q, task)
   if result and #result > SMALL_PAYLOAD then bytes = bytes + #result end
-  return bytes > SMALL_PAYLOAD and bytes or 0
+  if bytes <= SMALL_PAYLOAD then return 0 end
+  return bytes
 end
 
 -- Returns when the retention of a finished task ends.
@@ -55,6 +58,11 @@ function finished.expiry(task)
   return task.ended + tasks.retention(task, task.status)
 end
 
+-- Return the prunable size of a batch in bytes, and an iterator over its ids.
+local function size_of(batch) return tonumber(string.match(batch, '^%d+')) end
+local function ids_of(batch) return string.gmatch(batch, ' (%S+)') end
+
+-- Writes the batches that the call has collected.
 local function write(q)
   for _, batch in ipairs(q.batches) do
     redis.call('ZADD', batch.key, batch.expiry,
@@ -81,10 +89,12 @@ local function add(q, key, expiry, ids, bytes)
   q.batches[#q.batches + 1] = { key = key, expiry = expiry, ids = ids, bytes = bytes }
 end
 
--- Called when a task finishes. `retention`: for how many ms its record is kept. `size`: the length of the record.
+-- Adds a task that finishes to the index. `retention`: for how many ms its record is kept. `size`: the length of the
+-- record.
 function finished.add(q, task, status, retention, size, result)
   if retention == 0 or status == 'dead_lettered' then return end
-  local bytes = is_prunable(task, status) and prunable_size(q, task, size, result) or 0
+  local bytes = 0
+  if is_prunable(task, status) then bytes = prunable_size(q, task, size, result) end
   local key = bytes > 0 and prunable_key(q, status) or unprunable_key(q, status)
   add(q, key, q.now + retention, { task.id }, bytes)
 end
@@ -96,14 +106,14 @@ end
 
 -- Removes a batch from a set. Returns its size in bytes.
 local function remove_batch(q, key, batch)
-  local bytes = tonumber(string.match(batch, '^%d+'))
+  local bytes = size_of(batch)
   redis.call('ZREM', key, batch)
   queue.count(q, 'retained', -bytes)
   return bytes
 end
 
--- Only the size of a whole batch is stored, so this subtracts the task's payload as an estimate. The rest is subtracted
--- with the batch's last task.
+-- Removes a task from its batch in a set, if it is there. Only the size of a whole batch is stored, so this subtracts
+-- the task's payload as an estimate. The rest is subtracted with the batch's last task.
 local function remove_from(q, key, task)
   local expiry = finished.expiry(task)
   for _, batch in ipairs(redis.call('ZRANGEBYSCORE', key, expiry, expiry)) do
@@ -118,7 +128,7 @@ local function remove_from(q, key, task)
   end
 end
 
--- Called before a finished task is requeued or deleted.
+-- Removes a finished task from the index, before it is requeued or deleted.
 function finished.remove(q, task)
   if task.status == 'dead_lettered' then return end
   for _, key in ipairs(keys_of(q, task.status)) do remove_from(q, key, task) end
@@ -168,12 +178,13 @@ function finished.expiring_at(q, status, expiry)
   local ids = {}
   for _, key in ipairs(keys_of(q, status)) do
     for _, batch in ipairs(redis.call('ZRANGEBYSCORE', key, expiry, expiry)) do
-      for id in string.gmatch(batch, ' (%S+)') do ids[id] = true end
+      for id in ids_of(batch) do ids[id] = true end
     end
   end
   return ids
 end
 
+-- Deletes the record of a task and its reports. A task with a key keeps a short record, for duplicate calls.
 local function prune_record(q, task)
   if has_key(task) then
     task.payload = tasks.pruned_payload(task)
@@ -192,7 +203,7 @@ end
 -- Prunes the records of a batch. Returns their number.
 local function prune_batch(q, batch)
   local count = 0
-  for id in string.gmatch(batch, ' (%S+)') do
+  for id in ids_of(batch) do
     local task = tasks.find_finished(q, id)
     if task and is_prunable(task, task.status) then
       prune_record(q, task)
@@ -244,7 +255,7 @@ function finished.prunable_bytes(q)
   local bytes = tonumber(redis.call('HGET', q.root .. 'counters', 'retained') or 0)
   for _, status in ipairs(STATUSES) do
     local expired = redis.call('ZRANGEBYSCORE', prunable_key(q, status), '-inf', q.now, 'LIMIT', 0, MAX_TASKS)
-    for _, batch in ipairs(expired) do bytes = bytes - tonumber(string.match(batch, '^%d+')) end
+    for _, batch in ipairs(expired) do bytes = bytes - size_of(batch) end
   end
   return math.max(0, bytes)
 end

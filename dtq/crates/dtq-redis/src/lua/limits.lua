@@ -35,9 +35,13 @@ local limits = {}
 
 -- Returns whether the tasks with a name are parked as soon as they are ready.
 function limits.parks(q, name)
-  if not next(config.read(q)) then return false end
+  local has_config = next(config.read(q))
+  if not has_config then return false end
   local rules = config.rules(q, name)
-  if rules.parks == nil then rules.parks = rules.concurrency or rules.rate or cooldowns.name_until(q, name) > 0 end
+  if rules.parks == nil then -- The answer is cached in the rules.
+    local has_cooldown = cooldowns.name_until(q, name) > 0
+    rules.parks = rules.concurrency or rules.rate or has_cooldown
+  end
   return rules.parks
 end
 
@@ -53,6 +57,7 @@ function limits.park_entry(q, entry, name, group, priority)
   if not group then
     eligible.invalidate(q, name)
   elseif not config.has_priority(q, name, priority) then
+    -- From now on, claims must look for groups of this name at this priority.
     config.set_priorities(q, name, config.rules(q, name).priorities .. priority)
     ready.create(q, priority)
   end
@@ -82,15 +87,15 @@ function limits.is_free(q, name)
   return not config.rules(q, name).counts_starts and cooldowns.name_until(q, name) <= q.now
 end
 
--- Returns whether its limits let a task start that is not parked. It may already have a permit: if a consumer
--- group was deleted, the new one delivers running tasks again.
+-- Returns whether its limits let a task start that is not parked. The task may already have a permit, because a new
+-- consumer group delivers running tasks again. With a group it then gives the permit back, and without one it keeps it.
 function limits.may_start(q, task)
   if task.options.group then
     limits.revoke(q, task)
   elseif config.rules(q, task.name).concurrency and permits.has(q, task) then
     return true
   end
-  return (limits.start_time(q, task) or math.huge) <= q.now
+  return limits.start_time(q, task) <= q.now
 end
 
 -- Counts a task that starts towards the limits of its name and its group.
@@ -98,17 +103,20 @@ function limits.start(q, task)
   local rules = config.rules(q, task.name)
   local group = task.options.group
   if rules.rate then rate.count_starts(q, task.name, rules.rate, 1) end
-  local group_rate = group and select(2, overrides.limits_of(q, task.name, group))
-  if group_rate then rate.count_starts(q, config.counted_in(q, task.name, group), group_rate, 1) end
+  if group then
+    local _, group_rate = overrides.limits_of(q, task.name, group)
+    if group_rate then rate.count_starts(q, config.counted_in(q, task.name, group), group_rate, 1) end
+  end
   permits.acquire(q, task)
 end
 
 -- Releases the permits of an attempt that ends, and notifies a worker if that may let another task start.
 function limits.release(q, task)
   local lane = task.record.permit
+  -- A damaged record may have lost its permit.
   if not lane and task.record.damaged then lane = config.lane(task.name, task.options.group) end
   if not lane then return end
-  if lane ~= '' then -- The lane is empty if only the queue has a limit, see limits/permits.lua.
+  if lane ~= permits.ONLY_QUEUE then
     local name, group = config.parse_lane(lane)
     permits.release(q, task.entry, name, group)
     eligible.invalidate(q, name, group)
@@ -119,7 +127,8 @@ end
 -- Releases the permits of a task that is delivered again, because its consumer group was deleted.
 function limits.revoke(q, task)
   local group = task.options.group
-  if permits.release(q, task.entry, task.name, group) then eligible.invalidate(q, task.name, group) end
+  local had_group_permit = permits.release(q, task.entry, task.name, group)
+  if had_group_permit then eligible.invalidate(q, task.name, group) end
 end
 
 -- Returns whether a pause, a cooldown or a concurrency limit of zero stops a task that is already claimed.
@@ -128,33 +137,42 @@ function limits.is_stopped(q, task)
   if all.paused or all.concurrency == 0 or config.concurrency_of(q, task.name) == 0 then return true end
   if cooldowns.name_until(q, task.name) > q.now then return true end
   local group = task.options.group
-  return group and (cooldowns.group_until(q, task.name, group) > q.now or overrides.limits_of(q, task.name, group) == 0)
+  if not group then return false end
+  if cooldowns.group_until(q, task.name, group) > q.now then return true end
+  local group_concurrency = overrides.limits_of(q, task.name, group)
+  return group_concurrency == 0
 end
 
--- Returns when a task that is not parked may start by the limits of its name and its group; nil if it needs a permit
--- first. Reclaimed tasks and suspects bypass the round-robin.
+-- Returns when a task that is not parked may start by the limits of its name and its group. That is infinity if it
+-- needs a permit first. Reclaimed tasks and suspects bypass the round-robin.
 function limits.start_time(q, task)
   local name = task.name
   local group = task.options.group
-  if permits.available(q, name, config.rules(q, name).concurrency) == 0 then return nil end
-  if group and round_robin.free_permits(q, name, group) == 0 then return nil end
+  if permits.available(q, name, config.rules(q, name).concurrency) == 0 then return math.huge end
+  if group and round_robin.free_permits(q, name, group) == 0 then return math.huge end
 
   local by_group = q.now
-  if group then by_group = round_robin.start_time(q, name, group, cooldowns.restart_group(q, name, group)) or q.now end
-  return math.max(eligible.name_start_time(q, task.name), by_group)
+  if group then
+    local cooldown_until = cooldowns.restart_group(q, name, group)
+    by_group = round_robin.start_time(q, name, group, cooldown_until) -- A paused group has returned above.
+  end
+  return math.max(eligible.name_start_time(q, name), by_group)
 end
 
 -- Returns whether a ready task waits for a limit, a cooldown or a pause instead of a worker.
 function limits.is_blocked(q, task)
   local all = config.read(q)
   if all.concurrency then
-    local _, running = ready.count(q, (ready.split(redis.call('GET', q.root .. 'priorities') or '')))
+    local streams = redis.call('GET', q.root .. 'priorities') or ''
+    local _, running = ready.count(q, ready.task_streams(streams))
     if running >= all.concurrency then return true end
   end
-  return rate.available(q, rate.QUEUE, all.rate) == 0 or (limits.start_time(q, task) or math.huge) > q.now
+  if rate.available(q, rate.QUEUE, all.rate) == 0 then return true end
+  return limits.start_time(q, task) > q.now
 end
 
--- Called after a task has started that was not taken from its lane. The next task of its group may have to wait longer.
+-- Updates the lanes after a task has started that was not taken from them. The next task of its group may have to wait
+-- longer.
 function limits.started_out_of_turn(q, task)
   limits.withdraw(q, task) -- A new consumer group delivers parked tasks, too.
   if task.options.group then round_robin.rescore(q, task.name, task.options.group) end
@@ -168,7 +186,8 @@ function limits.start_cooldown(q, task, delay)
   eligible.invalidate(q, name)
   if not group then return cooldowns.start_for_name(q, name, delay) end
 
-  if cooldowns.start_for_group(q, name, group, delay) then round_robin.rescore(q, name, group) end
+  local is_extended = cooldowns.start_for_group(q, name, group, delay)
+  if is_extended then round_robin.rescore(q, name, group) end
 end
 
 -- Ends all cooldowns. The caller writes the configuration.
@@ -181,7 +200,7 @@ function limits.end_cooldowns(q)
   for name in pairs(cooldowns.end_for_names(q)) do eligible.invalidate(q, name) end
 end
 
--- Called when the time has come for which a task name waited in `due`.
+-- Examines a task name again whose time in `due` has come, unless it is still in a cooldown.
 function limits.name_due(q, name)
   if cooldowns.expire_name(q, name) then eligible.invalidate(q, name) end
 end
@@ -195,7 +214,8 @@ end
 -- Continues what a change of limits has begun: a backfill of permits, and the rescoring of groups.
 function limits.catch_up(q)
   local all = config.read(q)
-  if all.backfill and permits.backfill(q) then eligible.invalidate_all(q) end
+  local has_completed_backfill = all.backfill and permits.backfill(q)
+  if has_completed_backfill then eligible.invalidate_all(q) end
   if all.rescoring then
     round_robin.continue_rescoring(q)
     eligible.invalidate_all(q)

@@ -16,8 +16,12 @@ local COUNT = 2 ^ 32
 local PRIORITY = 10
 local BOUNDS = { [MILLIS] = true, [COUNT] = true, [PRIORITY] = true }
 
+-- Any number with this many digits fits into 64 bits.
+local MAX_DIGITS = 19
+
 local function is_text(value) return type(value) == TEXT end
 
+-- Returns whether a value is an integer from 0 to below a bound.
 local function is_below(value, bound)
   return type(value) == 'number' and value % 1 == 0 and value >= 0 and value < bound
 end
@@ -32,8 +36,9 @@ local function has_stream_id(value, pattern)
   if type(value) ~= 'string' then return false end
   local time_at, number_at = string.match(value, pattern)
   if not time_at then return false end
-  -- Each number may have 19 digits. The first distance includes the hyphen.
-  return number_at - time_at <= 20 and #value - number_at < 19
+  local time_digits = number_at - time_at - 1 -- A hyphen separates the numbers.
+  local number_digits = #value - number_at + 1
+  return time_digits <= MAX_DIGITS and number_digits <= MAX_DIGITS
 end
 
 local function is_entry(value) return has_stream_id(value, '^%d%d?%-()%d+%-()%d+$') end
@@ -54,8 +59,9 @@ local function is_queue(value) return matches(value, '^[%w_.-]+$') end
 
 local function is_step(list)
   if type(list) ~= 'table' then return false end
-  if not (is_queue(list[1]) and is_id(list[2]) and is_below(list[3], COUNT)) then return false end
-  return #list == 3 or (#list == 4 and is_below(list[4], COUNT))
+  local queue_name, workflow, number, part = list[1], list[2], list[3], list[4]
+  if not (is_queue(queue_name) and is_id(workflow) and is_below(number, COUNT)) then return false end
+  return #list == 3 or (#list == 4 and is_below(part, COUNT))
 end
 
 local function is_texts(list)
@@ -128,7 +134,8 @@ end
 local function parser(is_valid)
   return function(text)
     local is_json, value = pcall(cjson.decode, text)
-    return is_json and is_valid(value) and value or nil
+    if is_json and is_valid(value) then return value end
+    return nil
   end
 end
 
@@ -176,10 +183,12 @@ local WITH_DUE_TIME = { delayed = true, retrying = true, waiting = true }
 function parse.record(text)
   local record, payload = decode(text, RECORD)
   if not record then return nil end
-  local is_complete = record.entry or record.damaged
+  local is_complete
   if record.status then
-    is_complete = WITH_DUE_TIME[record.status] and parse.is_name(record.name) and record.options and record.due
-      and payload
+    local has_whole_task = parse.is_name(record.name) and record.options and payload
+    is_complete = WITH_DUE_TIME[record.status] and record.due and has_whole_task
+  else
+    is_complete = record.entry or record.damaged -- The entry has the rest of the task.
   end
   if is_complete then return record, payload end
 end
@@ -189,10 +198,15 @@ local FINISHED = { succeeded = true, failed = true, dead_lettered = true, cancel
 -- Returns the record of a finished task, and the text with its payload and its result.
 function parse.finished(text)
   local record, body = decode(text, RECORD)
-  if not record or not body or not record.name or not record.ended or (record.result or 0) > #body then return nil end
-  local has_dead_letter_fields = (record.dead or record.discarded) ~= nil
-  if record.status and not FINISHED[record.status] then return nil end
-  if has_dead_letter_fields ~= (record.status == 'dead_lettered') then return nil end
+  local is_complete = record and body and record.name and record.ended
+  if not is_complete then return nil end
+  local result_size = record.result or 0
+  if result_size > #body then return nil end
+  if record.status and not FINISHED[record.status] then return nil end -- A success has no status.
+
+  local is_dead_letter = record.status == 'dead_lettered'
+  local has_dead_letter_fields = record.dead ~= nil or record.discarded ~= nil
+  if is_dead_letter ~= has_dead_letter_fields then return nil end
   return record, body
 end
 

@@ -35,8 +35,9 @@ local last_large, last_digits
 -- Returns the time of the store in ms, as digits.
 function queue.read_time()
   local time = redis.call('TIME')
-  -- The seconds, and the first three of six digits of microseconds.
-  return time[1] .. string.sub('00000' .. time[2], -6, -4)
+  local seconds, microseconds = time[1], time[2]
+  -- Padded to six digits, the microseconds begin with the three digits of the ms.
+  return seconds .. string.sub('00000' .. microseconds, -6, -4)
 end
 
 -- Reads `now`, the time of the store in ms, when it is first needed. `now_text` is the same as digits.
@@ -64,12 +65,13 @@ end
 --   finished_retention   of all records in `finished`, in ms: `tasks.store_finished` collects only those with the
 --                        default
 --   other_queues         see workflows.lua
---   reply                see protocol.lua
 -- Other files add their own caches and pending writes, such as `q.due` in due.lua.
 function queue.open(root, max_events)
   return setmetatable({
     root = root,
     max_events = max_events,
+    reply = false, -- see protocol.lua
+    task_id = false, task_name = false, schedule_name = false, -- what an error names, see protocol.lua
     write_lanes = false, -- a function that runs first: if a later write fails, every entry is in its lane
     finished = false, -- records of finished tasks: fields by key
     events = false, -- kind, list of ids, kind, list of ids, ..
@@ -112,12 +114,22 @@ function queue.set_of(list)
   return set
 end
 
--- Returns the values of a hash by field.
-function queue.read_hash(key)
+-- Converts a list of alternating names and values, as commands return it, to the values by name.
+function queue.by_name(fields)
   local values = {}
-  local fields = redis.call('HGETALL', key)
   for i = 1, #fields, 2 do values[fields[i]] = fields[i + 1] end
   return values
+end
+
+-- Returns the values of a hash by field.
+function queue.read_hash(key)
+  return queue.by_name(redis.call('HGETALL', key))
+end
+
+-- Returns the lowest score in a sorted set; nil if the set is empty.
+function queue.first_score(key)
+  local _, score = unpack(redis.call('ZRANGE', key, '0', '0', 'WITHSCORES'))
+  return tonumber(score)
 end
 
 -- Appends the items of `more` to a list, and returns it. Without a list, returns `more` itself.
@@ -147,25 +159,26 @@ end
 function queue.full_id(q, id) return id and queue.name(q) .. ':' .. id end
 function queue.local_id(id) return string.match(id, ':(.*)') end
 
--- Adds an event for each first attempt in a list of ids. Takes ownership of the list.
+-- Adds an event for each first attempt in a list of ids. Takes ownership of the list. Consecutive events of one kind
+-- share a list in `q.events`.
 function queue.add_events(q, kind, ids)
   local events = q.events
-  if not events then
-    q.events = { kind, ids }
-  elseif events[#events - 1] == kind then
+  local last_kind = events and events[#events - 1]
+  if last_kind == kind then
     queue.extend(events[#events], ids)
   else
-    queue.extend(events, { kind, ids })
+    q.events = queue.extend(events, { kind, ids })
   end
 end
 
 -- Adds an event of a task.
 function queue.event(q, kind, id, attempt)
-  local events = q.events
   if attempt ~= 1 then id = id .. '/' .. queue.digits(attempt) end
-  if not events or events[#events - 1] ~= kind then return queue.add_events(q, kind, { id }) end
-  local ids = events[#events]
-  ids[#ids + 1] = id
+  local events = q.events
+  local last_kind = events and events[#events - 1]
+  if last_kind ~= kind then return queue.add_events(q, kind, { id }) end
+  local last_ids = events[#events]
+  last_ids[#last_ids + 1] = id
 end
 
 -- Changes a counter.

@@ -55,10 +55,19 @@ end
 -- The pattern that finds the streams for parked tasks in a list.
 ready.PARKED_PATTERN = '[23]%d'
 
+-- The positions in an entry, as XRANGE returns it.
+local ID, FIELDS = 1, 2
+
 -- How far an id may be ahead of the time at which the call began, in ms.
 local CLOCK_TOLERANCE = 1000
 
--- Returns the stream of an entry, and the id in it.
+-- Returns the key of a stream.
+function ready.key(q, priority) return q.root .. 'p' .. priority end
+
+-- Returns an iterator over a list of streams, such as `10 5`.
+function ready.each(priorities) return string.gmatch(priorities, '%d+') end
+
+-- Returns the key of an entry's stream, and the id in it.
 function ready.locate(q, entry)
   local priority_end = string.find(entry, '-', 1, true) - 1
   return q.root .. 'p' .. string.sub(entry, 1, priority_end), string.sub(entry, priority_end + 2)
@@ -75,10 +84,11 @@ function ready.sortable(entry, prefixes)
   return prefixes[priority] .. LENGTHS[#time] .. time .. '-' .. LENGTHS[#number] .. number .. ' ' .. priority
 end
 
--- Returns the stream that such a text names, and the id in it.
+-- Returns the stream that such a text names, and the id in it; nil if the text is damaged.
 function ready.parse_sortable(text)
   local time, number, priority = string.match(text, '^....(%d+%-)..(%d+) (%d+)$')
-  return priority, priority and time .. number
+  if not priority then return nil end
+  return priority, time .. number
 end
 
 -- The prefixes in `large_ids`.
@@ -90,6 +100,14 @@ function ready.first_id(entry)
   -- The parked entry `25-..` belongs to the task `5-..`.
   if string.find(entry, '^2%d') then return string.sub(entry, 2) end
   return entry
+end
+
+-- Like `first_id`, for a list of ids in one stream.
+function ready.first_ids(priority, stream_ids)
+  local prefix = (ready.UNPARKED[priority] or priority) .. '-'
+  local ids = { unpack(stream_ids) } -- A copy has the right size at once.
+  for i = 1, #ids do ids[i] = prefix .. ids[i] end
+  return ids
 end
 
 -- Returns the time at which an entry was added.
@@ -108,12 +126,13 @@ function ready.is_ahead(q, priority, entry)
   return false
 end
 
--- Finds the streams that exist. A claim must also visit the priorities that have only parked tasks.
+-- Stores and returns the list of the streams that exist. It includes the priorities that have only parked tasks,
+-- because a claim must visit them.
 function ready.refresh(q)
   local found = {}
   for _, priority in ipairs(ready.STREAMS) do
-    local stream = q.root .. 'p' .. priority
-    local parked = q.root .. 'p' .. (ready.PARKED[priority] or priority)
+    local stream = ready.key(q, priority)
+    local parked = ready.key(q, ready.PARKED[priority] or priority)
     if redis.call('EXISTS', stream, parked) > 0 then found[#found + 1] = priority end
   end
   local priorities = table.concat(found, ' ')
@@ -121,11 +140,19 @@ function ready.refresh(q)
   return priorities
 end
 
--- Divides a list of streams into those of ordinary tasks and those of resumptions: `13 12 10 5` into `10 5` and
--- `13 12`.
-function ready.split(priorities)
-  local resumptions, others = string.match(priorities, '^(.*1[23]) ?(.*)$')
-  return others or priorities, resumptions or ''
+-- Matches the streams of resumptions at the start of a list, and the others after them.
+local RESUMPTIONS_AND_OTHERS = '^(.*1[23]) ?(.*)$'
+
+-- Returns a list of streams without those of resumptions: `10 5` for `13 12 10 5`.
+function ready.task_streams(priorities)
+  local _, others = string.match(priorities, RESUMPTIONS_AND_OTHERS)
+  return others or priorities
+end
+
+-- Returns the streams of resumptions in a list: `13 12` for `13 12 10 5`.
+function ready.resumption_streams(priorities)
+  local resumptions = string.match(priorities, RESUMPTIONS_AND_OTHERS)
+  return resumptions or ''
 end
 
 -- Returns a list of streams without those for parked tasks.
@@ -135,7 +162,7 @@ end
 
 -- Creates a stream unless it exists.
 function ready.create(q, priority)
-  local stream = q.root .. 'p' .. priority
+  local stream = ready.key(q, priority)
   if redis.call('EXISTS', stream) == 1 then return end
   redis.call('XGROUP', 'CREATE', stream, ready.GROUP, '0', 'MKSTREAM')
   ready.refresh(q)
@@ -143,13 +170,14 @@ end
 
 -- Adds an entry to the end of a stream, and returns its id in it. `wanted`: that id, or `*`. `...` are its fields.
 local function append(q, priority, wanted, ...)
-  local stream = q.root .. 'p' .. priority
+  local stream = ready.key(q, priority)
   local id = redis.pcall('XADD', stream, 'NOMKSTREAM', wanted, ...)
-  if not id then
+  if type(id) == 'string' then return id end
+  local is_stream_missing = not id
+  if is_stream_missing then
     ready.create(q, priority)
     return redis.call('XADD', stream, wanted, ...)
   end
-  if type(id) == 'string' then return id end
   -- XADD has failed. A reserved id can be too low if another program has changed a stream.
   return redis.call('XADD', stream, '*', ...)
 end
@@ -157,10 +185,11 @@ end
 -- Uses up an id of a stream, and returns it.
 local function skip_id(q, priority, wanted)
   local id = append(q, priority, wanted, '', '') -- XADD needs a field and a value.
-  redis.call('XDEL', q.root .. 'p' .. priority, id)
+  redis.call('XDEL', ready.key(q, priority), id)
   return id
 end
 
+-- Uses up the last reserved id of each stream, so that no later call gets it.
 local function write_reservations(q)
   for priority, sequence in pairs(q.sequences) do
     if sequence.unwritten then skip_id(q, priority, sequence.unwritten) end
@@ -168,14 +197,15 @@ local function write_reservations(q)
   q.sequences = false
 end
 
+-- Advances a sequence, and returns its new id.
 local function next_id(sequence)
   sequence.number = sequence.number + 1
   return sequence.time .. '-' .. queue.integer(sequence.number)
 end
 
--- Reserves an id of a stream. From then on the call numbers the entries of that stream itself, so that further
--- reservations need no command. `q.sequences[priority]` has the `time` and `number` of the last id. `unwritten` is that
--- id if the stream has not seen it yet. `write_reservations` then uses it up, so that no later call gets it.
+-- Reserves and returns an id of a stream. Only the first reservation of a call needs a command. From then on the call
+-- numbers the entries of that stream itself, with a *sequence* in `q.sequences`: the `time` and `number` of the last
+-- id, and in `unwritten` that id if the stream has not seen it yet.
 local function reserve_id(q, priority)
   if not q.sequences then
     q.sequences = {}
@@ -193,7 +223,7 @@ local function reserve_id(q, priority)
   return id
 end
 
--- Returns the id with which to add an entry to a stream.
+-- Returns the id with which to add an entry to a stream: the next of its sequence, or `*` to let the server choose.
 local function wanted_id(q, priority)
   local sequence = q.sequences and q.sequences[priority]
   if not sequence then return '*' end
@@ -201,8 +231,9 @@ local function wanted_id(q, priority)
   return next_id(sequence)
 end
 
+-- Sets `large` to the largest of the `sizes`.
 local function update_largest(q)
-  local size = redis.call('ZRANGE', q.root .. 'sizes', -1, -1, 'WITHSCORES')[2]
+  local _, size = unpack(redis.call('ZRANGE', q.root .. 'sizes', -1, -1, 'WITHSCORES'))
   if size then
     redis.call('SET', q.root .. 'large', size)
   else
@@ -220,20 +251,22 @@ end
 
 -- Called when an entry starts or is removed. Claims then no longer have to expect its payload.
 function ready.forget_size(q, entry, payload)
-  if #payload <= ready.LARGE or redis.call('ZREM', q.root .. 'sizes', entry) == 0 then return end
+  if #payload <= ready.LARGE then return end
+  local was_recorded = redis.call('ZREM', q.root .. 'sizes', entry) == 1
+  if not was_recorded then return end
   redis.call('ZREM', q.root .. 'large_ids', ready.sortable(entry, BY_STREAM))
   update_largest(q)
 end
 
 -- Adds up the large payloads of a list of sortable texts. Returns the position at which the sum reaches `bytes`, or
--- nil.
+-- nil if it stays below.
 function ready.position_reaching(q, texts, bytes)
   if #texts == 0 then return nil end
   local entries = {}
   for i, text in ipairs(texts) do entries[i] = table.concat({ ready.parse_sortable(text) }, '-') end
   local sizes = redis.call('ZMSCORE', q.root .. 'sizes', unpack(entries))
   for i = 1, #entries do
-    bytes = bytes - (sizes[i] or 0)
+    bytes = bytes - (sizes[i] or 0) -- A small payload has no recorded size.
     if bytes <= 0 then return i end
   end
   return nil
@@ -259,13 +292,16 @@ end
 -- The stream must exist.
 function ready.add_simple(q, priority, head, payloads, first, last, entries)
   local call = redis.call
-  local stream = q.root .. 'p' .. priority
+  local stream = ready.key(q, priority)
   local prefix = priority .. '-'
   local offset = #entries + 1 - first
   for i = first, last do
     local payload = payloads[i]
-    entries[offset + i] = prefix .. call('XADD', stream, q.sequences and wanted_id(q, priority) or '*', head, payload)
-    if #payload > ready.LARGE then ready.record_size(q, entries[offset + i], payload) end
+    local wanted = '*'
+    if q.sequences then wanted = wanted_id(q, priority) end
+    local entry = prefix .. call('XADD', stream, wanted, head, payload)
+    entries[offset + i] = entry
+    if #payload > ready.LARGE then ready.record_size(q, entry, payload) end
   end
 end
 
@@ -289,40 +325,51 @@ end
 function ready.read(q, entry)
   local stream, id = ready.locate(q, entry)
   local found = redis.call('XRANGE', stream, id, id)[1]
-  return found and found[2]
+  return found and found[FIELDS]
 end
 
 -- Returns the name and the fields of the first entry of a task; no fields if it is gone.
 function ready.read_first(q, id)
-  if not string.find(id, '^%d%-%d+%-%d+$') then return id end
+  local is_valid_id = string.find(id, '^%d%-%d+%-%d+$')
+  if not is_valid_id then return id, nil end
   local fields = ready.read(q, id)
   if fields then return id, fields end
-  local parked = ready.PARKED[string.sub(id, 1, 1)] .. string.sub(id, 2)
+  local priority, rest = string.sub(id, 1, 1), string.sub(id, 2)
+  local parked = ready.PARKED[priority] .. rest
   return parked, ready.read(q, parked)
+end
+
+-- Returns the position of the last entry in a list that follows `entries[first]` without a gap in the ids.
+local function last_consecutive(entries, first)
+  local prefix, number = string.match(entries[first], '^(.*%-)(%d+)$')
+  local last = first
+  while entries[last + 1] == prefix .. queue.integer(number + last + 1 - first) do last = last + 1 end
+  return last
 end
 
 -- Returns the fields of entries in the given order, and false for deleted ones. Consecutive entries are read with one
 -- command.
 function ready.read_many(q, entries)
   local found = {}
-  local i = 1
-  while i <= #entries do
-    local stream, first = ready.locate(q, entries[i])
-    local prefix, number = string.match(entries[i], '^(.*%-)(%d+)$')
-    local last = i
-    while entries[last + 1] == prefix .. queue.integer(number + last + 1 - i) do last = last + 1 end
-    local page = redis.call('XRANGE', stream, first, select(2, ready.locate(q, entries[last])))
-    local at = 1
-    for j = i, last do
-      -- The ids are compared only if the page is incomplete, because some entries were deleted.
-      if page[at] and (#page > last - i or page[at][1] == select(2, ready.locate(q, entries[j]))) then
-        found[j] = page[at][2]
-        at = at + 1
-      else
-        found[j] = false
+  local first = 1
+  while first <= #entries do
+    local last = last_consecutive(entries, first)
+    local stream, first_id = ready.locate(q, entries[first])
+    local _, last_id = ready.locate(q, entries[last])
+    local page = redis.call('XRANGE', stream, first_id, last_id)
+
+    if #page == last - first + 1 then
+      for i = 1, #page do found[first + i - 1] = page[i][FIELDS] end
+    else
+      -- Some entries were deleted, so the others must be matched by their ids.
+      local fields_by_id = {}
+      for _, item in ipairs(page) do fields_by_id[item[ID]] = item[FIELDS] end
+      for i = first, last do
+        local _, id = ready.locate(q, entries[i])
+        found[i] = fields_by_id[id] or false
       end
     end
-    i = last + 1
+    first = last + 1
   end
   return found
 end
@@ -333,7 +380,9 @@ function ready.owner(q, entry)
   local stream, id = ready.locate(q, entry)
   -- Fails if the stream or its consumer group is missing, in which case no entry is pending.
   local pending = redis.pcall('XPENDING', stream, ready.GROUP, id, id, '1')[1]
-  if pending then return pending[2], pending[3] end
+  if not pending then return nil end
+  local _, consumer, idle = unpack(pending)
+  return consumer, idle
 end
 
 -- Returns the consumer group of a stream, with the fields of XINFO GROUPS; nil if there is none.
@@ -342,35 +391,38 @@ function ready.group(stream)
   local groups = redis.pcall('XINFO', 'GROUPS', stream)
   if groups.err then return nil end
   for _, fields in ipairs(groups) do
-    local group = {}
-    for i = 1, #fields, 2 do group[fields[i]] = fields[i + 1] end
+    local group = queue.by_name(fields)
     if group.name == ready.GROUP then return group end
   end
 end
 
+-- Adds up the payloads of the first `count` large entries after an id of a stream. Returns the id at which the sum
+-- reaches `bytes`, or nil if it stays below.
+local function id_reaching(q, priority, after, count, bytes)
+  local from = ready.sortable(priority .. '-' .. after, BY_STREAM)
+  local to = BY_STREAM[priority] .. '9' -- Sorts after all entries of this stream.
+  local large =
+    redis.call('ZRANGEBYLEX', q.root .. 'large_ids', '(' .. from, '(' .. to, 'LIMIT', '0', queue.integer(count))
+  local position = ready.position_reaching(q, large, bytes)
+  if not position then return nil end
+  local _, id = ready.parse_sortable(large[position])
+  return id
+end
+
 -- Returns the names of the first `count` entries of a stream that were never delivered. `bytes`: if set, the list ends
--- where its large payloads reach this size.
+-- with the entry at which its large payloads reach this size.
 function ready.peek(q, priority, count, bytes)
-  local stream = q.root .. 'p' .. priority
+  local stream = ready.key(q, priority)
   local group = redis.call('XLEN', stream) > 0 and ready.group(stream)
   if not group then return {} end
 
   local after = group['last-delivered-id']
-  local last = '+'
-  if bytes then
-    local from = ready.sortable(priority .. '-' .. after, BY_STREAM)
-    local to = BY_STREAM[priority] .. '9' -- Sorts after all entries of this stream.
-    local large =
-      redis.call('ZRANGEBYLEX', q.root .. 'large_ids', '(' .. from, '(' .. to, 'LIMIT', '0', queue.integer(count))
-    local position = ready.position_reaching(q, large, bytes)
-    if position then last = select(2, ready.parse_sortable(large[position])) end
-  end
-
-  -- The last entry is left unread, because it is large.
-  local entries =
-    redis.call('XRANGE', stream, '(' .. after, last == '+' and last or '(' .. last, 'COUNT', queue.integer(count))
-  for i, found in ipairs(entries) do entries[i] = priority .. '-' .. found[1] end
-  if last ~= '+' and #entries < count then entries[#entries + 1] = priority .. '-' .. last end
+  local last_id = bytes and id_reaching(q, priority, after, count, bytes)
+  -- That last entry is large, so it is listed without being read.
+  local range_end = last_id and '(' .. last_id or '+'
+  local entries = redis.call('XRANGE', stream, '(' .. after, range_end, 'COUNT', queue.integer(count))
+  for i, found in ipairs(entries) do entries[i] = priority .. '-' .. found[ID] end
+  if last_id and #entries < count then entries[#entries + 1] = priority .. '-' .. last_id end
   return entries
 end
 
@@ -378,8 +430,8 @@ end
 function ready.count(q, priorities)
   local total = 0
   local running = 0
-  for priority in string.gmatch(priorities, '%d+') do
-    local stream = q.root .. 'p' .. priority
+  for priority in ready.each(priorities) do
+    local stream = ready.key(q, priority)
     total = total + redis.call('XLEN', stream)
     local group = ready.group(stream)
     if group then running = running + group.pending end
@@ -399,14 +451,17 @@ end
 function ready.has_unread(q, priorities, last_read)
   local read_stream, read_id
   if last_read then read_stream, read_id = ready.locate(q, last_read) end
-  for priority in string.gmatch(ready.without_parked(priorities), '%d+') do
-    local stream = q.root .. 'p' .. priority
-    local last = read_id
+  for priority in ready.each(ready.without_parked(priorities)) do
+    local stream = ready.key(q, priority)
+    local last_delivered = read_id
     if stream ~= read_stream then
       local group = ready.group(stream)
-      last = group and group['last-delivered-id']
+      last_delivered = group and group['last-delivered-id']
     end
-    if redis.call('XRANGE', stream, last and '(' .. last or '-', '+', 'COUNT', '1')[1] then return true end
+    local from = '-' -- Without a consumer group, no entry counts as delivered.
+    if last_delivered then from = '(' .. last_delivered end
+    local unread = redis.call('XRANGE', stream, from, '+', 'COUNT', '1')
+    if #unread > 0 then return true end
   end
   return false
 end

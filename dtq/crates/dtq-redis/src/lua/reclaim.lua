@@ -26,21 +26,31 @@ local DELETED = 'payload missing: the entry of the task was deleted from its str
 
 local reclaim = { INTERVAL = 500, CONSUMER_RETENTION = 600000, CLEANUP_INTERVAL = 60000 }
 
--- Ends a lost attempt, and adds it to `lost`. Returns the size of the payload.
+-- The fields that stand in for an entry that another program has deleted. The dead letter then has an empty name and
+-- payload, and the entry's name as its id. That is the task's id only for its first entry.
+local NO_FIELDS = { '', '' }
+
+-- Fails a running task whose entry was deleted, and returns its status.
+local function fail_deleted(q, task)
+  limits.release(q, task)
+  ready.remove(q, task.entry)
+  tasks.add_failure(q, task, 'undecodable', DELETED)
+  return attempt.fail(q, task)
+end
+
+-- Ends a lost attempt, and adds it to `lost` unless its entry is a duplicate. Returns the size of the payload. `idle`:
+-- the age of the lease in ms.
 local function close(q, entry, worker, reason, idle, lost)
   local fields = ready.read(q, entry)
-  -- If another program has deleted the entry, the dead letter has an empty name and payload, and the entry's name as
-  -- its id. That is the task's id only for its first entry: a later one had the id among its fields.
-  local task = tasks.load(q, entry, fields or { '', '' })
+  local task = tasks.load(q, entry, fields or NO_FIELDS)
+  q.task_id = task.id
   task.started = task.record.started or q.now - idle
   task.worker = worker
+
   local number = task.attempt
   local status
   if not fields then
-    limits.release(q, task)
-    ready.remove(q, entry)
-    tasks.add_failure(q, task, 'undecodable', DELETED)
-    status = attempt.fail(q, task)
+    status = fail_deleted(q, task)
     reason = DELETED
   elseif tasks.check_duplicate(q, task) then
     ready.remove(q, entry)
@@ -51,6 +61,7 @@ local function close(q, entry, worker, reason, idle, lost)
   if status then
     queue.extend(lost, { task.id, task.name, number, status, reason, cjson.encode(task.options.meta or {}) })
   end
+  q.task_id = false
   return #task.payload
 end
 
@@ -76,8 +87,10 @@ local function check_some_waiting(q)
   if checked >= count then checked = 0 end
   -- These tasks are the last members of their set, so their ranks are negative.
   local first = checked - count
+  local last = math.min(first + MAX_CHECKED - 1, -1)
   local bytes = 0
-  for _, id in ipairs(redis.call('ZRANGE', due.key(q, 'waiting'), first, math.min(first + MAX_CHECKED - 1, -1))) do
+  for _, id in ipairs(redis.call('ZRANGE', due.key(q, 'waiting'), first, last)) do
+    q.task_id = id
     local task = tasks.find_unfinished(q, id)
     if task then
       -- A task with a defect becomes due, so that a claim makes it a dead letter.
@@ -87,16 +100,32 @@ local function check_some_waiting(q)
       bytes = bytes + #task.payload
     end
     -- A member that is left over would count as a task.
-    if not task or not task.record.status then due.remove_waiting(q, id) end
+    local is_left_over = not task or not task.record.status
+    if is_left_over then due.remove_waiting(q, id) end
     checked = checked + 1
     if bytes >= ready.BYTES then break end
   end
+  q.task_id = false
   redis.call('SET', q.root .. 'order_checked', checked, 'PX', POSITION_RETENTION)
 end
 
--- Removes old dead letters, the index entries of expired records, and the names of workers that own nothing and have
--- been gone for long. Their names are never used again.
-local function clean_up(q, priorities, consumer)
+-- Removes the names of workers from a stream that own nothing and have been gone for long. These names are never used
+-- again. `own_name` is that of the claiming worker.
+local function remove_old_consumers(stream, own_name)
+  -- Fails if the stream or its consumer group is missing.
+  local consumers = redis.pcall('XINFO', 'CONSUMERS', stream, ready.GROUP)
+  if consumers.err then return end
+  for _, fields in ipairs(consumers) do
+    local consumer = queue.by_name(fields)
+    local is_gone = consumer.idle > reclaim.CONSUMER_RETENTION and consumer.name ~= own_name
+    if is_gone and consumer.pending == 0 then
+      redis.call('XGROUP', 'DELCONSUMER', stream, ready.GROUP, consumer.name)
+    end
+  end
+end
+
+-- Removes old dead letters, index entries and consumers, repairs stuck tasks, and sets the time of the next cleanup.
+local function clean_up(q, priorities, own_name)
   for _, dead_letters in ipairs({ 'dead', 'unfinished_sagas' }) do
     trim_before(q.root .. dead_letters, (q.now - tasks.DEAD_LETTER_RETENTION) .. '-0')
   end
@@ -104,29 +133,22 @@ local function clean_up(q, priorities, consumer)
   due.refresh(q)
   failing.remove_lost(q)
   local _, has_more = finished.remove_expired(q)
-  for priority in string.gmatch(priorities, '%d+') do
-    local stream = q.root .. 'p' .. priority
-    -- Fails if the stream or its consumer group is missing.
-    local found = redis.pcall('XINFO', 'CONSUMERS', stream, ready.GROUP)
-    for _, fields in ipairs(found.err and {} or found) do
-      local info = {}
-      for i = 1, #fields, 2 do info[fields[i]] = fields[i + 1] end
-      if info.pending == 0 and info.idle > reclaim.CONSUMER_RETENTION and info.name ~= consumer then
-        redis.call('XGROUP', 'DELCONSUMER', stream, ready.GROUP, info.name)
-      end
-    end
-  end
-  redis.call('SET', q.root .. 'cleanup', has_more and q.now or q.now + reclaim.CLEANUP_INTERVAL)
+  for priority in ready.each(priorities) do remove_old_consumers(ready.key(q, priority), own_name) end
+
+  local pause = has_more and 0 or reclaim.CLEANUP_INTERVAL
+  redis.call('SET', q.root .. 'cleanup', q.now + pause)
 end
 
--- Ends lost attempts. Their tasks are ready or finished afterwards. Sets `claim.lost`, which has for each: task id,
--- task name, attempt, new status, reason, metadata. Updates `sweep` and `expiry` in `state`, and returns whether
--- anything else has changed.
+-- Ends lost attempts, and cleans up if that is due. Updates `sweep` and `expiry` in `state`, and returns whether
+-- anything else may have changed. Sets `claim.lost`, which has for each attempt: task id, task name, attempt, new
+-- status, reason, metadata.
 function reclaim.run(q, claim, state)
   local owners = leases.overdue_owners(q, claim)
   local budget = { tasks = queue.BATCH, bytes = ready.BYTES }
   claim.lost = {}
   for _, owner in ipairs(owners) do close_expired(q, owner, budget, claim.lost) end
+  local has_ended_any = budget.tasks < queue.BATCH
+  local may_have_more = budget.tasks <= 0 or budget.bytes <= 0
 
   local expiry = leases.next_expiry(q, owners)
   if expiry then
@@ -134,14 +156,15 @@ function reclaim.run(q, claim, state)
   elseif state.expiry then
     redis.call('DEL', q.root .. 'expiry')
   end
-  local is_complete = budget.tasks > 0 and budget.bytes > 0
   state.expiry = expiry
-  state.sweep = is_complete and q.now + reclaim.INTERVAL or q.now
+
+  local pause = may_have_more and 0 or reclaim.INTERVAL
+  state.sweep = q.now + pause
   redis.call('SET', q.root .. 'sweep', state.sweep)
 
   local is_cleanup_due = q.now >= tonumber(state.cleanup or 0)
   if is_cleanup_due then clean_up(q, ready.refresh(q), claim.consumer) end
-  return is_cleanup_due or budget.tasks < queue.BATCH
+  return has_ended_any or is_cleanup_due
 end
 
 return reclaim

@@ -4,6 +4,7 @@
 
 local config = require('limits/config')
 local delivery = require('delivery')
+local due = require('due')
 local queue = require('queue')
 local ready = require('ready')
 local tasks = require('tasks')
@@ -17,6 +18,7 @@ local function promote(q, latest)
   local ids = redis.call('ZRANGEBYSCORE', timers, '-inf', latest, 'LIMIT', 0, queue.BATCH)
   local bytes = 0
   for _, id in ipairs(ids) do
+    q.task_id = id
     local task = tasks.find_unfinished(q, id)
     local time = task and task.record.due
     if time and time > q.now then
@@ -30,23 +32,25 @@ local function promote(q, latest)
     end
     if bytes >= ready.BYTES then break end
   end
+  q.task_id = false
   return #ids > 0
 end
 
 -- Promotes and starts workflows, and completes the reply. `read_state()` updates `claim` after tasks became ready.
 function resumptions.claim(q, claim, read_state)
   local is_paused = config.read(q).paused
-  -- In a paused queue, only cancelled workflows resume. Their score is 0.
-  local latest = is_paused and 0 or q.now
+  -- In a paused queue, only cancelled workflows resume.
+  local latest = is_paused and due.CANCELLED_TIMER or q.now
   if promote(q, latest) then read_state() end
-  local _, streams = ready.split(claim.streams)
+  local streams = ready.resumption_streams(claim.streams)
   if is_paused then streams = string.match(streams, tostring(ready.CANCELLED)) or '' end
 
   local is_drained = delivery.start_resumptions(q, claim, streams)
-  local first = tonumber(redis.call('ZRANGE', q.root .. 'timers', 0, 0, 'WITHSCORES')[2] or math.huge)
-  claim.has_more = claim.has_more or first <= latest
-    or (not is_drained and ready.has_unread(q, streams, claim.last_read))
-  if not is_paused and first < math.huge then claim.next_due = math.max(0, first - q.now) end
+  local first_timer = queue.first_score(q.root .. 'timers')
+  local has_due_timer = first_timer ~= nil and first_timer <= latest
+  if has_due_timer then claim.has_more = true end
+  if not claim.has_more and not is_drained then claim.has_more = ready.has_unread(q, streams, claim.last_read) end
+  if first_timer and not is_paused then claim.next_due = math.max(0, first_timer - q.now) end
 
   if claim.has_more then
     claim.status = 'more'
@@ -55,7 +59,8 @@ function resumptions.claim(q, claim, read_state)
   else
     claim.status = ''
   end
-  q.has_resumptions = claim.has_more
+  -- This replaces the notifications of this call: its workflows are delivered, or count as more.
+  q.has_resumptions = claim.has_more or false
 end
 
 return resumptions

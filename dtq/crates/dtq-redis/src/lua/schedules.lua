@@ -20,25 +20,36 @@ local parse = require('parse')
 local queue = require('queue')
 local tasks = require('tasks')
 
-local schedules = { PER_CLAIM = 64, PER_PAGE = 100, UNDECLARED_RETENTION = 30 * 86400000, VISIBILITY_TIMEOUT = 2000 }
+local schedules = { PER_CLAIM = 64, PER_PAGE = 100 }
 
--- Returns a schedule, and its text; nil if there is none of this name. Returns nil and the text if it is damaged, so
--- that a declaration or an addition replaces it.
+-- How long a schedule is kept after its declaration has expired, in ms.
+local UNDECLARED_RETENTION = 30 * 86400000
+
+-- How long a due schedule is hidden from other workers while one computes its runs, in ms.
+local VISIBILITY_TIMEOUT = 2000
+
+-- Returns a schedule; nil if there is none of this name. Returns nil and true if it is damaged, so that a declaration
+-- or an addition replaces it.
 function schedules.read(q, name)
   local text = redis.call('HGET', q.root .. 'schedules', name)
-  if not text then return nil end
+  if not text then return nil, false end
   local schedule, definition = parse.schedule(text)
-  if schedule then schedule.definition = definition end
-  return schedule, text
+  if not schedule then return nil, true end
+  schedule.definition = definition
+  return schedule, false
+end
+
+-- Returns whether workers declare a schedule in their code, and their latest declaration has not expired.
+function schedules.is_declared(q, schedule)
+  return schedule.origin == 'code' and q.now < schedule.declared_until
 end
 
 -- Returns the text that `read_schedule` parses in Rust. `schedule` is nil if it is damaged, which the client then logs.
 function schedules.describe(q, name, schedule)
   if not schedule then return cjson.encode({ name = name }) end
-  local in_code = schedule.origin == 'code'
   local state = {
-    name = name, revision = schedule.revision, paused = schedule.paused, in_code = in_code,
-    declared = in_code and not schedule.undeclared and q.now < schedule.declared_until,
+    name = name, revision = schedule.revision, paused = schedule.paused, in_code = schedule.origin == 'code',
+    declared = not schedule.undeclared and schedules.is_declared(q, schedule),
     since = schedule.since, next = schedule.next, last = schedule.last,
     last_task = queue.full_id(q, schedule.last_task),
     enqueued = schedule.runs, skipped = schedule.skipped,
@@ -46,6 +57,7 @@ function schedules.describe(q, name, schedule)
   return cjson.encode(state) .. '\n' .. schedule.definition
 end
 
+-- Stores a schedule. Its definition follows the JSON object instead of being a field of it.
 function schedules.write(q, name, schedule)
   local definition = schedule.definition
   schedule.definition = nil
@@ -63,6 +75,7 @@ local function signature(definition)
   return string.match(definition, '^[^\n]*')
 end
 
+-- Returns whether a schedule already has this overlap policy and this definition.
 function schedules.is_defined_as(schedule, skips_overlaps, definition)
   return schedule.skips_overlaps == skips_overlaps and signature(schedule.definition) == signature(definition)
 end
@@ -80,14 +93,15 @@ function schedules.later_run(q, task)
   return schedule.last_task
 end
 
+-- Deletes a schedule. Its tasks are not affected.
 function schedules.remove(q, name)
   redis.call('HDEL', q.root .. 'schedules', name)
   redis.call('ZREM', q.root .. 'schedules:names', name)
   due.set_schedule(q, name, nil)
 end
 
--- Lists and returns a new schedule, which the caller writes. Its revision was never used before, because a worker may
--- still compute the next run of a removed schedule with the same name.
+-- Adds a name to the listing, and returns a new schedule, which the caller restarts and writes. Its revision is the
+-- time instead of 1, because a worker may still compute the next run of a removed schedule with the same name.
 function schedules.new(q, name, origin, skips_overlaps, definition)
   redis.call('ZADD', q.root .. 'schedules:names', 0, name)
   return {
@@ -99,10 +113,11 @@ end
 -- Returns the time up to which all runs have been handled. A change continues from there, so that it drops no run that
 -- is due.
 function schedules.handled_until(q, schedule)
-  return math.min(schedule.next and schedule.next - 1 or schedule.since, q.now)
+  if not schedule.next then return math.min(schedule.since, q.now) end -- No run was computed since the last restart.
+  return math.min(schedule.next - 1, q.now)
 end
 
--- Makes the next claim compute the first run after `since`.
+-- Makes the next claim compute the first run after `since`, unless the schedule is paused. The caller writes it.
 function schedules.restart(q, name, schedule, since)
   schedule.revision = schedule.revision + 1
   schedule.since = since
@@ -114,36 +129,54 @@ function schedules.restart(q, name, schedule, since)
   end
 end
 
--- Checks a schedule that is due. Returns its description if a worker must compute its next run.
-local function check(q, name)
-  local schedule, text = schedules.read(q, name)
-  if not text or (schedule and schedule.paused and not schedule.undeclared) then
-    due.set_schedule(q, name, nil)
-  elseif not schedule or schedule.origin == 'client' or q.now < schedule.declared_until then
-    -- Hidden from other workers in the meantime.
-    due.set_schedule(q, name, q.now + schedules.VISIBILITY_TIMEOUT)
-    return schedules.describe(q, name, schedule)
-  elseif not schedule.undeclared then
-    -- No worker declares the schedule any more. It is deleted at its next check, unless a worker declares it before
-    -- then.
-    schedule.undeclared = true
-    schedules.write(q, name, schedule)
-    due.set_schedule(q, name, q.now + schedules.UNDECLARED_RETENTION)
-  else
-    schedules.remove(q, name)
-  end
+-- Hides a due schedule from other workers for a while, and returns its description for this one.
+local function deliver(q, name, schedule)
+  due.set_schedule(q, name, q.now + VISIBILITY_TIMEOUT)
+  return schedules.describe(q, name, schedule)
 end
 
--- Returns the descriptions of some due schedules, until they have `max_bytes`.
-function schedules.claim(q, max_bytes)
-  local found = {}
-  for _, name in ipairs(due.schedules(q, q.now_text, schedules.PER_CLAIM)) do
-    local description = check(q, name)
-    found[#found + 1] = description
-    max_bytes = max_bytes - #(description or '')
-    if max_bytes <= 0 then break end
+-- Retires a schedule that no worker declares any more. The first call marks it, and the next one deletes it after the
+-- retention, unless a worker declares it before then.
+local function retire(q, name, schedule)
+  if schedule.undeclared then return schedules.remove(q, name) end
+  schedule.undeclared = true
+  schedules.write(q, name, schedule)
+  due.set_schedule(q, name, q.now + UNDECLARED_RETENTION)
+end
+
+-- Checks a schedule that is due. Returns its description if the worker must compute its runs, or must log that it is
+-- damaged. Otherwise returns nil.
+local function check(q, name)
+  local schedule, is_damaged = schedules.read(q, name)
+  if is_damaged then return deliver(q, name, nil) end
+
+  -- A paused schedule needs no check, except for the one that deletes it when it is undeclared.
+  local needs_no_check = not schedule or (schedule.paused and not schedule.undeclared)
+  if needs_no_check then
+    due.set_schedule(q, name, nil)
+    return nil
   end
-  return found
+
+  if schedule.origin == 'client' or schedules.is_declared(q, schedule) then return deliver(q, name, schedule) end
+  retire(q, name, schedule)
+  return nil
+end
+
+-- Returns the descriptions of up to PER_CLAIM due schedules. The list ends when it has `max_bytes`.
+function schedules.claim(q, max_bytes)
+  local descriptions = {}
+  local bytes = 0
+  for _, name in ipairs(due.schedules(q, q.now_text, schedules.PER_CLAIM)) do
+    q.schedule_name = name
+    local description = check(q, name)
+    if description then
+      descriptions[#descriptions + 1] = description
+      bytes = bytes + #description
+    end
+    if bytes >= max_bytes then break end
+  end
+  q.schedule_name = false
+  return descriptions
 end
 
 return schedules

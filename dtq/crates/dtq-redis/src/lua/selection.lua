@@ -17,16 +17,19 @@ local round_robin = require('limits/round_robin')
 
 local selection = {}
 
+-- Returns whether a name has parked tasks without a group.
 local function has_own_lane(q, name) return parked.count(q, name) > 0 end
 
--- Returns by name how many parked tasks may start, for the names that pass a test. Returns nil if none may.
-local function allowances(q, claim, test, priority)
+-- Returns by name how many parked tasks the claim may start, for the names for which `is_wanted(q, name, priority)` is
+-- true. Returns nil if it may start none.
+local function allowances(q, claim, is_wanted, priority)
   if not config.is_by_name(q) or delivery.capacity(claim) == 0 then return nil end
   local names = eligible.candidates(q)
   if not names then return nil end
+
   local found
   for name in pairs(names) do
-    if not claim.unknown[name] and test(q, name, priority) then
+    if not claim.unknown[name] and is_wanted(q, name, priority) then
       local count = eligible.allowance(q, name)
       if count > 0 then
         if claim.quota_names[name] then count = math.min(count, claim.quota_left) end
@@ -38,47 +41,59 @@ local function allowances(q, claim, test, priority)
   return found
 end
 
--- Returns the first `count` parked tasks without a group, down to a priority: their members, and the lane of each by
--- member.
+-- Shortens a list to at most `count` items.
+local function truncate(list, count)
+  for i = #list, count + 1, -1 do list[i] = nil end
+end
+
+-- Finds the first `count` parked tasks without a group that have this priority or a higher one. Returns their sorted
+-- members, and the lane of each by member. `allowed`: see `allowances`.
 local function oldest_parked(q, allowed, priority, count)
   local members = {}
   local lane_of = {}
   local bound = parked.end_of(priority)
   for name, allowance in pairs(allowed) do
     local lane = { name = name, lane = name, growth = 0 }
-    local is_first = #members == 0
+    local needs_sorting = #members > 0 -- The members of a single lane are already sorted.
     for _, member in ipairs(parked.peek(q, name, bound, math.min(count, allowance))) do
       members[#members + 1] = member
       lane_of[member] = lane
     end
-    if not is_first then table.sort(members) end
-    for i = #members, count + 1, -1 do members[i] = nil end
+    if needs_sorting then table.sort(members) end
+    truncate(members, count)
     -- Once there are `count` members, only those that sort before the last of them matter in the other lanes.
-    bound = members[count] or bound
+    if #members == count then bound = members[count] end
   end
   return members, lane_of
 end
 
--- Takes the oldest parked tasks out of their lanes, and merges them with the older ones in the stream of the priority.
--- Returns the arguments of `delivery.start_members`, or nil if no parked task may start.
+-- Adds the unparked tasks of a priority to a sorted list of parked `members`, if they are older than its last one.
+-- Keeps the first `count`.
+local function merge_unparked(q, claim, priority, members, lane_of, count)
+  local parked_count = #members
+  local newest_parked = members[parked_count]
+  for _, entry in ipairs(ready.peek(q, priority, count, delivery.byte_limit(claim, count))) do
+    local member = parked.member_of(entry)
+    local is_parked = lane_of[member] -- A new consumer group reads parked entries, too.
+    if is_parked or member > newest_parked then break end
+    members[#members + 1] = member
+  end
+  if #members > parked_count then table.sort(members) end
+  truncate(members, count)
+end
+
+-- Chooses the oldest tasks without a group, parked or not, and takes the parked ones out of their lanes. Returns the
+-- `members` and `lanes` for `delivery.start_members`, or nil if no parked task may start.
 local function take_oldest(q, claim, priority)
   local allowed = allowances(q, claim, has_own_lane)
   if not allowed then return nil end
   local count = delivery.capacity(claim)
   local members, lane_of = oldest_parked(q, allowed, priority, count)
-  local newest = members[#members]
-  if not newest then return nil end
-
-  for _, entry in ipairs(ready.peek(q, priority, count, delivery.byte_limit(claim, count))) do
-    local member = parked.member_of(entry)
-    if member > newest or lane_of[member] then break end -- A new consumer group reads parked entries, too.
-    members[#members + 1] = member
-  end
-  if members[#members] ~= newest then table.sort(members) end
-  for i = #members, count + 1, -1 do members[i] = nil end
+  if #members == 0 then return nil end
+  merge_unparked(q, claim, priority, members, lane_of, count)
 
   local lanes = {}
-  local taken = {}
+  local taken = {} -- the number of tasks by name
   for i, member in ipairs(members) do
     local lane = lane_of[member] or false
     lanes[i] = lane
@@ -97,13 +112,14 @@ local function start_ungrouped(q, claim, priority)
   end
 end
 
--- Returns the members that a round has taken, one of each group in turn, and the turn of each.
+-- Returns the members that a round has taken: the first of each group, then the second of each, and so on. Also returns
+-- the turn that each belongs to.
 local function interleave(round)
   local members = {}
   local turns = {}
   local at = 1
   repeat
-    local before = #members
+    local count_before = #members
     for _, turn in ipairs(round) do
       if turn.members[at] then
         members[#members + 1] = turn.members[at]
@@ -111,10 +127,11 @@ local function interleave(round)
       end
     end
     at = at + 2 -- Each member is followed by its score.
-  until #members == before
+  until #members == count_before
   return members, turns
 end
 
+-- Starts the tasks of a priority that have a group, round by round, until the claim is full or no group may start one.
 local function start_grouped(q, claim, priority)
   repeat
     local allowed = allowances(q, claim, config.has_priority, priority)
@@ -122,10 +139,32 @@ local function start_grouped(q, claim, priority)
     local round = round_robin.begin_round(q, allowed, priority, delivery.capacity(claim), claim.worker)
     delivery.start_members(q, claim, interleave(round))
     for _, turn in ipairs(round) do
+      -- An empty turn counts as a skipped task, so that the work of a claim is bounded.
       if #turn.members == 0 then claim.skips_left = claim.skips_left - 1 end
     end
-    round_robin.end_round(q, round, claim.worker, claim.skips_left <= 0)
+    local is_out_of_skips = claim.skips_left <= 0
+    round_robin.end_round(q, round, claim.worker, is_out_of_skips)
   until #round == 0
+end
+
+-- Returns whether the tasks without a group go first at a priority.
+local function do_ungrouped_go_first(claim, priority)
+  return string.find(claim.ungrouped_turns, priority, 1, true) ~= nil
+end
+
+-- Lets the other side of a priority go first in the next claim.
+local function swap_sides(q, claim, priority)
+  if do_ungrouped_go_first(claim, priority) then
+    claim.ungrouped_turns = string.gsub(claim.ungrouped_turns, priority, '')
+  else
+    claim.ungrouped_turns = claim.ungrouped_turns .. priority
+  end
+
+  if claim.ungrouped_turns == '' then
+    redis.call('DEL', q.root .. 'turn')
+  else
+    redis.call('SET', q.root .. 'turn', claim.ungrouped_turns)
+  end
 end
 
 -- Shares the slots of a priority between two sides: the tasks with a group, and those without. The first side gets half
@@ -133,49 +172,37 @@ end
 -- in going first. Returns false if the first side has used up `claim.skips_left`, and so may still have tasks that
 -- could start.
 local function take_turns(q, claim, priority)
-  local first = start_grouped
-  local second = start_ungrouped
-  local next_turns, removed = string.gsub(claim.ungrouped_turns, priority, '')
-  if removed > 0 then
-    first, second = second, first
-  else
-    next_turns = next_turns .. priority
-  end
+  local start_first, start_second = start_grouped, start_ungrouped
+  if do_ungrouped_go_first(claim, priority) then start_first, start_second = start_ungrouped, start_grouped end
 
-  local slots = claim.slots
+  local slots_before = claim.slots
   local reserved = math.floor(claim.slots / 2)
-  claim.slots = slots - reserved
-  first(q, claim, priority)
-  local has_used_half = claim.slots == 0
-  local is_finished = claim.skips_left > 0
-  -- Many tasks to park or to drop on one side must not delay the other.
+  claim.slots = claim.slots - reserved
+  start_first(q, claim, priority)
+  local has_used_its_half = claim.slots == 0
+  local had_enough_skips = claim.skips_left > 0
   claim.slots = claim.slots + reserved
-  claim.skips_left = queue.BATCH
-  if claim.slots < slots then
-    claim.ungrouped_turns = next_turns
-    if next_turns == '' then
-      redis.call('DEL', q.root .. 'turn')
-    else
-      redis.call('SET', q.root .. 'turn', next_turns)
-    end
-  end
+  local has_started_any = claim.slots < slots_before
+  if has_started_any then swap_sides(q, claim, priority) end
 
-  second(q, claim, priority)
-  if has_used_half then first(q, claim, priority) end
-  return is_finished
+  claim.skips_left = queue.BATCH -- Many tasks to park or to drop on one side must not delay the other.
+  start_second(q, claim, priority)
+  if has_used_its_half then start_first(q, claim, priority) end
+  return had_enough_skips
 end
 
 -- Starts ready tasks until the claim is full. Returns true if no task is left that could start.
 function selection.start_ready(q, claim, priorities)
-  for priority in string.gmatch(ready.without_parked(priorities), '%d+') do
+  for priority in ready.each(ready.without_parked(priorities)) do
     local has_groups = config.read(q).priorities and allowances(q, claim, config.has_priority, priority)
     local start = has_groups and take_turns or start_ungrouped
     if not start(q, claim, priority) then return false end
   end
   if not config.is_by_name(q) then return true end
 
-  if delivery.capacity(claim) == 0 or eligible.any(q) then return false end
-  config.set_has_parked(q, nil)
+  local may_have_parked_left = delivery.capacity(claim) == 0 or eligible.any(q)
+  if may_have_parked_left then return false end
+  config.set_has_parked(q, nil) -- A parked task without a limit would be eligible, so there is none.
   return true
 end
 

@@ -15,7 +15,7 @@ local STREAM_PATTERN = '^' .. ready.SUSPECTS .. ' ?'
 
 local suspects = {}
 
-local function stream(q) return q.root .. 'p' .. ready.SUSPECTS end
+local function stream(q) return ready.key(q, ready.SUSPECTS) end
 
 -- Returns the priorities without the stream of suspects, and whether that stream exists.
 function suspects.split(priorities)
@@ -41,7 +41,8 @@ function suspects.take(q, claim, may_start)
     if not found then return nil end
     local id, fields = unpack(found)
     local task = tasks.open(ready.SUSPECTS .. '-' .. id, fields)
-    if not ready.owner(q, task.entry) then
+    local is_running = ready.owner(q, task.entry)
+    if not is_running then
       if may_start(task) then
         -- FORCE assigns an entry that is not pending yet. JUSTID omits its fields from the reply.
         redis.call('XCLAIM', stream(q), ready.GROUP, claim.consumer, '0', id, 'FORCE', 'JUSTID')

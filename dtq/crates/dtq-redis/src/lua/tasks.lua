@@ -86,9 +86,10 @@ local MAX_COUNT = 2 ^ 32 - 1
 tasks.REPLACED = { 'meta', 'timeout', 'max_crashes', 'dead_letter', 'on_failure' }
 local MERGED = queue.extend({ 'ttl', 'ttl_from', 'retention', 'max_attempts', 'checkpoint' }, tasks.REPLACED)
 
--- Returns the options of a new task from their JSON text.
+-- Returns the options of a new task from their JSON text, which is empty if it has none.
 function tasks.decode(text)
-  return text ~= '' and cjson.decode(text) or {}
+  if text == '' then return {} end
+  return cjson.decode(text)
 end
 
 -- Returns whether a task is a workflow that has started.
@@ -96,7 +97,7 @@ function tasks.is_started_workflow(task)
   return flags.has(task, flags.STARTED_WORKFLOW)
 end
 
--- Returns the priority of a task, from 0 to 9.
+-- Returns the priority of a task, from 0 to 9. It is the first digit of the id, unless it was changed.
 function tasks.own_priority(task)
   return task.options.priority or tonumber(string.sub(task.id, 1, 1))
 end
@@ -115,7 +116,8 @@ end
 
 -- Returns how many attempts a task in the backlog has used.
 function tasks.used_attempts(task)
-  return task.status == 'retrying' and task.attempt or task.attempt - 1
+  if task.status == 'retrying' then return task.attempt end -- The number grows when the retry is promoted.
+  return task.attempt - 1
 end
 
 -- Sets the limit of attempts. MAX_COUNT (`UNLIMITED_ATTEMPTS` in Rust) or more means no limit.
@@ -129,9 +131,11 @@ function tasks.set_max_attempts(task, limit)
   end
 end
 
+-- Raises the retention of a task to at least this many ms.
 function tasks.raise_retention(task, retention)
   retention = math.max(retention, task.options.retention or tasks.RETENTION)
-  task.options.retention = retention ~= tasks.RETENTION and retention or nil
+  if retention == tasks.RETENTION then retention = nil end -- Defaults are not stored.
+  task.options.retention = retention
 end
 
 -- Raises the limit of attempts, so that `count` are left.
@@ -152,7 +156,9 @@ end
 
 -- Returns whether the time to live of a task has ended. It does not apply to a reclaimed task, which had started.
 function tasks.is_expired(q, task)
-  return not task.options.reclaimed and (tasks.deadline(task) or math.huge) <= q.now
+  if task.options.reclaimed then return false end
+  local deadline = tasks.deadline(task)
+  return deadline ~= nil and deadline <= q.now
 end
 
 -- Returns when the task at an entry became ready.
@@ -165,7 +171,7 @@ function tasks.records(q, ids)
   return redis.call('HMGET', q.root .. 'tasks', unpack(ids))
 end
 
--- Returns the record of one unfinished task as text.
+-- Returns the record of one unfinished task as text; false if it has none.
 function tasks.text(q, id)
   return redis.call('HGET', q.root .. 'tasks', id)
 end
@@ -176,11 +182,15 @@ local function fresh_start(entry)
   return '{ "entry":"' .. entry .. '"'
 end
 
--- Returns whether the text of a record is unchanged since its task got this entry, and whether it has no other fields.
+-- Returns whether the text of a record is unchanged since its task got this entry.
 function tasks.is_fresh(text, entry)
   local start = fresh_start(entry)
-  local is_fresh = string.sub(text, 1, #start) == start and string.sub(text, -1) == '}'
-  return is_fresh, is_fresh and #text == #start + 1
+  return string.sub(text, 1, #start) == start and string.sub(text, -1) == '}'
+end
+
+-- Returns whether the text of a record is fresh, and has no other field than this entry.
+function tasks.has_only_entry(text, entry)
+  return text == fresh_start(entry) .. '}'
 end
 
 -- Returns the record of an unfinished task from its text, and its payload if it has one. The record is empty without a
@@ -200,7 +210,8 @@ end
 -- Writes the record of an unfinished task.
 function tasks.write(q, id, record, payload)
   local text = cjson.encode(record)
-  redis.call('HSET', q.root .. 'tasks', id, payload and text .. '\n' .. payload or text)
+  if payload then text = text .. '\n' .. payload end
+  redis.call('HSET', q.root .. 'tasks', id, text)
 end
 
 -- Writes the changed record of a task at an entry.
@@ -231,13 +242,14 @@ function tasks.record_start(q, id, entry, text, started)
   return record.cancel
 end
 
+-- Adds a decoded record to a task. Its payload and its merged options replace those of the entry.
 local function attach_record(task, record, payload)
   task.record = record
   task.new_payload = payload
   task.has_record = true
   task.payload = payload or task.payload
   if record.damaged then tasks.set_damaged(task) end
-  if not task.options then return end
+  if not task.options then return end -- The caller knows only the id of the task.
   if record.payload_hash then tasks.set_payload_hash(task, record.payload_hash) end
   if not record.merged then return end
   for _, name in ipairs(MERGED) do task.options[name] = record.merged[name] end
@@ -289,11 +301,22 @@ function tasks.split_head(head)
   return string.sub(head, 1, name_end - 1), string.sub(head, name_end + 1)
 end
 
+-- Returns the options of an entry as JSON if it has the form `<name> <payload> options <JSON>`. In the other forms
+-- (see ready.lua), any options are in the head.
+local function separate_options(fields)
+  local form, value = fields[3], fields[4]
+  return form ~= 'id' and value
+end
+
+-- Returns the head of the task at an entry.
+function tasks.head_of_entry(fields)
+  return tasks.head(fields[1], separate_options(fields))
+end
+
 -- Returns the task at an entry, without its record. `defect` is set if another program has written an invalid entry.
 function tasks.open(entry, fields)
-  local name = fields[1]
-  -- Of the three forms in ready.lua, only `<name> <payload> options <JSON>` has its options outside the head.
-  local text = fields[3] ~= 'id' and fields[4]
+  local name, payload = fields[1], fields[2]
+  local text = separate_options(fields)
   if not text then name, text = tasks.split_head(name) end
   local options
   if text then
@@ -311,7 +334,7 @@ function tasks.open(entry, fields)
   end
   return {
     id = options.id or ready.first_id(entry), entry = entry, attempt = options.attempt or 1,
-    name = name, payload = fields[2],
+    name = name, payload = payload,
     options = options, record = {}, defect = defect,
     has_record = false, -- A ninth field makes Lua allocate 16 slots, so later fields need no rehash.
   }
@@ -324,33 +347,17 @@ function tasks.load(q, entry, fields)
   return task
 end
 
--- Returns a replacement for the damaged record of a task with a due time, or nil if it has none.
-local function replace_delayed(q, id)
-  local status, time = due.find(q, id)
-  return status and { damaged = true, status = status, name = tasks.UNKNOWN_NAME, options = {}, due = time }
+-- Returns a delayed, retrying or waiting task, whose record has everything about it.
+local function delayed_task(id, record, payload)
+  return {
+    id = id, status = record.status, attempt = record.options.attempt or 1, name = record.name, payload = payload,
+    options = record.options, record = record, has_record = true, defect = record.damaged and DAMAGED,
+  }
 end
 
--- Returns an unfinished task; nil if the task is unknown or finished. A queued task whose record is damaged may have no
--- `entry`.
-function tasks.find_unfinished(q, id)
-  local text = tasks.text(q, id)
-  local record, payload = decode_record(text)
-  -- A damaged record may not say where its task is. The task is then looked up among the due times, and at its first
-  -- entry.
-  local is_misplaced = record.damaged and not record.status and not record.entry
-  local replacement = is_misplaced and replace_delayed(q, id)
-  if replacement then
-    record = replacement
-    payload = text
-  end
-  if record.status then
-    return {
-      id = id, status = record.status, attempt = record.options.attempt or 1, name = record.name, payload = payload,
-      options = record.options, record = record, has_record = true, defect = record.damaged and DAMAGED,
-    }
-  end
-
-  local entry = record.entry
+-- Returns the queued or running task with this id, without its record; nil if it is not at the entry. Without an
+-- `entry`, looks at the task's first one.
+local function find_at_entry(q, id, entry)
   local fields
   if entry then
     fields = ready.read(q, entry)
@@ -358,14 +365,35 @@ function tasks.find_unfinished(q, id)
     entry, fields = ready.read_first(q, id)
   end
   local task = fields and tasks.open(entry, fields)
-  if task and task.id == id then
-    task.status = ready.owner(q, entry) and 'running' or 'queued'
-  elseif is_misplaced then
-    task = { id = id, status = 'queued', attempt = 1, name = tasks.UNKNOWN_NAME, payload = '', options = {} }
-  else
-    return nil
+  if not task or task.id ~= id then return nil end
+  task.status = ready.owner(q, entry) and 'running' or 'queued'
+  return task
+end
+
+-- Returns a task whose damaged record does not say where it is. It is looked up among the due times, and then at its
+-- first entry. If it is at neither, it counts as queued, and has no `entry`.
+local function find_misplaced(q, id, text, record, payload)
+  local status, time = due.find(q, id)
+  if status then
+    local replacement = { damaged = true, status = status, name = tasks.UNKNOWN_NAME, options = {}, due = time }
+    return delayed_task(id, replacement, text) -- The damaged text is kept as the payload.
   end
-  if text then attach_record(task, record, payload) end
+
+  local task = find_at_entry(q, id, nil)
+    or { id = id, status = 'queued', attempt = 1, name = tasks.UNKNOWN_NAME, payload = '', options = {} }
+  attach_record(task, record, payload)
+  return task
+end
+
+-- Returns an unfinished task, with its status; nil if the task is unknown or finished.
+function tasks.find_unfinished(q, id)
+  local text = tasks.text(q, id)
+  local record, payload = decode_record(text)
+  if record.status then return delayed_task(id, record, payload) end
+  if record.damaged and not record.entry then return find_misplaced(q, id, text, record, payload) end
+
+  local task = find_at_entry(q, id, record.entry)
+  if task and text then attach_record(task, record, payload) end
   return task
 end
 
@@ -378,8 +406,12 @@ end
 -- Returns whether an entry repeats a task that is elsewhere or has finished. If the record names a place where the task
 -- is not, this marks it as damaged instead.
 function tasks.check_duplicate(q, task)
-  if not task.options.id or task.record.entry == task.entry or task.record.damaged then return false end
-  if not task.record.entry or tasks.find_unfinished(q, task.id) then return true end
+  local is_first_entry = not task.options.id
+  local is_current_entry = task.record.entry == task.entry
+  if is_first_entry or is_current_entry or task.record.damaged then return false end
+
+  local is_delayed_or_finished = not task.record.entry
+  if is_delayed_or_finished or tasks.find_unfinished(q, task.id) then return true end
   tasks.set_damaged(task)
   return false
 end
@@ -387,7 +419,8 @@ end
 -- Returns the key of the records of the tasks that were enqueued in the same tenth of a second: `done:17960251401` for
 -- the task `5-1796025140123-7`.
 local function finished_key(q, id)
-  return q.root .. 'done:' .. string.sub(id, 3, string.find(id, '-', 3, true) - 3)
+  local time_end = string.find(id, '-', 3, true) - 1 -- The time begins at 3, after the priority and a hyphen.
+  return q.root .. 'done:' .. string.sub(id, 3, time_end - 2)
 end
 
 -- Returns whether a task that has ended with a status is a kept step, see workflows.lua.
@@ -406,17 +439,21 @@ function tasks.retention(task, status)
   return own
 end
 
+-- Returns a finished task from its decoded record. `body`: its payload, followed by its result if it has one.
 local function finished_task(id, record, body)
   local options = record.options or {}
   if not record.status then
     record.status = 'succeeded'
     record.from = record.from or id
   end
-  local payload_size = #body - (record.result or 0)
+  local payload, result = body, nil
+  if record.result then
+    local payload_size = #body - record.result
+    payload, result = string.sub(body, 1, payload_size), string.sub(body, payload_size + 1)
+  end
   return {
     id = id, status = record.status, attempt = options.attempt or 1, name = record.name, options = options,
-    payload = record.result and string.sub(body, 1, payload_size) or body,
-    result = record.result and string.sub(body, payload_size + 1), record = record, ended = record.ended,
+    payload = payload, result = result, record = record, ended = record.ended,
   }
 end
 
@@ -470,30 +507,39 @@ end
 
 -- Returns a task, with its status; nil if the task is unknown.
 function tasks.find(q, id)
-  if not string.find(id, '^%d%-%d%d%d+%-%d+$') then return nil end
+  local is_valid_id = string.find(id, '^%d%-%d%d%d+%-%d+$')
+  if not is_valid_id then return nil end
   return tasks.find_unfinished(q, id) or tasks.find_finished(q, id)
 end
 
-local function read_failure(text)
-  local kind, length, rest = string.match(text or '', '^%d+ %d+ %d+ ([^ =]+)%S* (%d+) (.*)$')
-  return kind, kind and string.sub(rest, length + 1)
+-- Returns a failure as the text `<attempt> <start> <end> <kind> <length of worker> <worker><message>`. It is not an
+-- object, because each later attempt decodes and encodes it several times, and cjson is much slower with numbers.
+local function encode_failure(q, task, kind, message)
+  local worker = task.worker or ''
+  return queue.digits(task.attempt) .. ' ' .. queue.digits(task.started or q.now) .. ' ' .. q.now_text .. ' '
+    .. kind .. ' ' .. queue.integer(#worker) .. ' ' .. worker .. message
 end
 
--- Adds a failure to the record of a task. If an attempt failed, `task.started` and `task.worker` describe it.
---
--- A failure is the text `<attempt> <start> <end> <kind> <length of worker> <worker><message>`. It is not an object,
--- because each later attempt decodes and encodes it several times, and cjson is much slower with numbers.
--- `superseded_by` is the full id of a task, or nil. It follows the kind, as in `superseded=default:5-1700000000000-0`.
+-- Returns the kind and the message of a failure; nil if there is no text.
+local function read_failure(text)
+  local kind, worker_length, rest = string.match(text or '', '^%d+ %d+ %d+ ([^ =]+)%S* (%d+) (.*)$')
+  if not kind then return nil, nil end
+  return kind, string.sub(rest, worker_length + 1)
+end
+
+-- Adds a failure to the record of a task, which keeps the latest FAILURES. If an attempt failed, `task.started` and
+-- `task.worker` describe it. `superseded_by` is the full id of a task, or nil. It follows the kind, as in
+-- `superseded=default:5-1700000000000-0`.
 function tasks.add_failure(q, task, kind, message, superseded_by)
   local failures = task.record.failures or {}
-  local worker = task.worker or ''
-  -- Repeated postponements must not displace the other failures.
-  local is_repeated = (kind == 'missing_key' or kind == 'undecodable') and tasks.last_failure(task) == kind
-  if is_repeated and read_failure(failures[#failures - 1]) == kind then table.remove(failures) end
+  -- Of repeated postponements only the first and the latest are kept, so that they do not displace other failures.
+  local is_postponement = kind == 'missing_key' or kind == 'undecodable'
+  local is_third_in_a_row = is_postponement
+    and read_failure(failures[#failures]) == kind and read_failure(failures[#failures - 1]) == kind
+  if is_third_in_a_row then table.remove(failures) end
+
   if superseded_by then kind = kind .. '=' .. superseded_by end
-  failures[#failures + 1] = queue.digits(task.attempt) .. ' ' .. queue.digits(task.started or q.now) .. ' '
-    .. q.now_text .. ' '
-    .. kind .. ' ' .. queue.integer(#worker) .. ' ' .. worker .. message
+  failures[#failures + 1] = encode_failure(q, task, kind, message)
   if #failures > tasks.FAILURES then table.remove(failures, 1) end
   task.record.failures = failures
 end
@@ -531,7 +577,7 @@ function tasks.write_delayed(q, task, status, time, delay)
   }, task.payload)
 end
 
--- Writes the record of a task that has a new entry.
+-- Writes the record of a task that has a new entry. It is fresh, unless the old record was damaged.
 function tasks.write_ready(q, task, entry)
   local old = task.record
   local record = {
@@ -543,7 +589,8 @@ function tasks.write_ready(q, task, entry)
     record.damaged = true
     return tasks.write(q, task.id, record)
   end
-  local rest = next(record) and ',' .. string.sub(cjson.encode(record), 2) or '}'
+  local rest = '}'
+  if next(record) then rest = ',' .. string.sub(cjson.encode(record), 2) end -- The JSON without its opening brace.
   redis.call('HSET', q.root .. 'tasks', task.id, fresh_start(entry) .. rest)
 end
 
@@ -605,8 +652,10 @@ function tasks.store_finished(q, fields, retention, is_sorted)
   q.finished = by_key
   q.finished_retention = retention
   -- If the first and the last of the sorted ids have the same key, all of them do.
-  local key = is_sorted and finished_key(q, fields[1])
-  if key and (#fields == 2 or key == finished_key(q, fields[#fields - 1])) then
+  local first_id, last_id = fields[1], fields[#fields - 1]
+  local key = is_sorted and finished_key(q, first_id)
+  local share_key = key and (first_id == last_id or key == finished_key(q, last_id))
+  if share_key then
     by_key[key] = queue.extend(by_key[key], fields)
     return
   end
@@ -633,12 +682,12 @@ function tasks.write_finished(q, task, status, result)
     record.started = task.started
     record.worker = task.worker
     record.result = result and #result
-    record.from = task.options.id and task.from
+    if task.options.id then record.from = task.from end -- A first entry follows from the id.
   else
     record.status = status
     record.from = task.from
     record.cancel = task.record.cancel
-    record.dead = status == 'dead_lettered' and add_dead_letter(q, task) or nil
+    if status == 'dead_lettered' then record.dead = add_dead_letter(q, task) end
   end
   local text = cjson.encode(record) .. '\n' .. task.payload .. (result or '')
   tasks.store_finished(q, { task.id, text }, retention, true) -- One id is always sorted.

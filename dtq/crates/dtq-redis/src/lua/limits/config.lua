@@ -28,7 +28,11 @@
 --
 -- State of a call: `q.config`, the decoded JSON, and `q.rules`, the effective limits by task name.
 
-local config = {}
+-- An operator's limit that removes the declared one.
+local NO_LIMIT = -1
+
+-- QUEUE_SCOPE: the scope of all task names in a queue that has group limits.
+local config = { QUEUE_SCOPE = '' }
 
 -- The fields that make claims check a task name.
 config.BY_NAME = {
@@ -67,7 +71,7 @@ function config.names(q)
   return names
 end
 
--- Returns whether claims must check task names.
+-- Returns whether claims must check task names, because tasks may be parked.
 function config.is_by_name(q)
   local all = config.read(q)
   return all.declared_concurrency or all.concurrency_override or all.declared_rate or all.rate_override
@@ -81,11 +85,11 @@ function config.set_has_parked(q, has_parked)
   config.write(q)
 end
 
--- Returns the limit that applies to a task name, or nil. An operator's limit takes precedence, and -1 means no limit.
+-- Returns the limit that applies to a task name, or nil. An operator's limit takes precedence.
 local function effective(overrides, declared, name)
   local limit = overrides and overrides[name]
   if not limit and declared then limit = declared[name] end
-  if limit == -1 then return nil end
+  if limit == NO_LIMIT then return nil end
   return limit
 end
 
@@ -95,15 +99,20 @@ function config.concurrency_of(q, name)
   return effective(all.concurrency_override, all.declared_concurrency, name)
 end
 
--- Returns the scope in which the groups of a task name are counted: the name, or an empty text if the queue has group
--- limits.
-function config.scope(q, name)
+-- Returns whether the queue has group limits, which all its task names share.
+function config.shares_group_limits(q)
   local all = config.read(q)
-  return (all.group_concurrency or all.group_rate) and '' or name
+  return all.group_concurrency or all.group_rate
 end
 
--- Returns the task names with groups in the same scope as a name, in the order in which they follow it. It is the last
--- itself.
+-- Returns the scope in which the groups of a task name are counted: the name, or QUEUE_SCOPE.
+function config.scope(q, name)
+  if config.shares_group_limits(q) then return config.QUEUE_SCOPE end
+  return name
+end
+
+-- Returns the task names with groups in the same scope as a name, in a cyclic order that ends with that name: for `b`,
+-- this may be `c`, `a`, `b`.
 function config.peers(q, name)
   if config.scope(q, name) == name then return { name } end
   local peers = {}
@@ -111,11 +120,21 @@ function config.peers(q, name)
     if other ~= name then peers[#peers + 1] = other end
   end
   table.sort(peers, function(one, other)
-    if (one > name) ~= (other > name) then return one > name end
+    local is_one_after, is_other_after = one > name, other > name
+    if is_one_after ~= is_other_after then return is_one_after end
     return one < other
   end)
   peers[#peers + 1] = name
   return peers
+end
+
+-- Returns the concurrency limit and the rate of each group of a task name. Each is false or nil if there is none.
+local function group_limits(all, name, scope)
+  if scope ~= name then return all.group_concurrency, all.group_rate end
+  local declared = all.groups and all.groups[name]
+  if not declared then return false, false end
+  local concurrency, starts, seconds, burst = unpack(declared)
+  return concurrency > 0 and concurrency, starts > 0 and { starts, seconds, burst }
 end
 
 -- Returns the effective limits of a task name and of each of its groups. They are cached until the configuration is
@@ -125,22 +144,20 @@ function config.rules(q, name)
   if rules then return rules end
 
   local all = config.read(q)
-  local of_groups = all.groups and all.groups[name]
-  local concurrency, starts, seconds, burst = unpack(of_groups or { 0, 0 })
+  local scope = config.scope(q, name)
+  local group_concurrency, group_rate = group_limits(all, name, scope)
   rules = {
     concurrency = config.concurrency_of(q, name),
     rate = effective(all.rate_override, all.declared_rate, name),
     priorities = all.priorities and all.priorities[name] or '',
     rotations = {},
-    group_concurrency = concurrency > 0 and concurrency,
-    group_rate = starts > 0 and { starts, seconds, burst },
-    scope = config.scope(q, name),
+    group_concurrency = group_concurrency,
+    group_rate = group_rate,
+    scope = scope,
   }
-  if rules.scope ~= name then rules.group_concurrency, rules.group_rate = all.group_concurrency, all.group_rate end
   for i = 1, #rules.priorities do rules.rotations[i] = name .. ' ' .. string.sub(rules.priorities, i, i) end
   -- Whether a start is counted: towards these limits, or towards the concurrency limit of the queue.
-  rules.counts_starts = rules.concurrency or rules.rate or rules.group_concurrency or rules.group_rate
-    or all.concurrency
+  rules.counts_starts = rules.concurrency or rules.rate or group_concurrency or group_rate or all.concurrency
   q.rules = q.rules or {}
   q.rules[name] = rules
   return rules
@@ -148,7 +165,8 @@ end
 
 -- Returns whether a task name may have groups with parked tasks at a priority.
 function config.has_priority(q, name, priority)
-  return #priority == 1 and string.find(config.rules(q, name).priorities, priority, 1, true) ~= nil
+  local is_special_stream = #priority > 1
+  return not is_special_stream and string.find(config.rules(q, name).priorities, priority, 1, true) ~= nil
 end
 
 -- Stores the priorities at which a task name may have groups with parked tasks, as a text of digits such as `59`.

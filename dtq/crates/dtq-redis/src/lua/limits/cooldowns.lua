@@ -27,10 +27,12 @@ function cooldowns.group_until(q, name, group)
   return tonumber(redis.call('ZSCORE', groups_key(q, name), group) or 0)
 end
 
--- Returns the end of a lane's cooldown, which begins again if it began in the future.
+-- Returns the end of a lane's cooldown: the stored `time`, or an earlier one if the cooldown began in the future and so
+-- begins again now.
 local function restarted(q, lane, time)
-  local delay = redis.call('GET', length_key(q, lane))
-  return delay and math.min(time, q.now + delay) or time
+  local length = redis.call('GET', length_key(q, lane))
+  if not length then return time end
+  return math.min(time, q.now + length)
 end
 
 -- Returns whether a task name has groups in a cooldown.
@@ -47,6 +49,7 @@ function cooldowns.restart_group(q, name, group)
   return time
 end
 
+-- Stores the length of a lane's cooldown until it ends.
 local function write_length(q, lane, delay)
   queue.record_time(q)
   redis.call('SET', length_key(q, lane), delay, 'PX', queue.digits(math.min(delay + 1, queue.MAX_TTL)))
@@ -54,8 +57,8 @@ end
 
 -- Lets the set of groups expire with its last cooldown.
 local function expire_groups(q, name)
-  local last = redis.call('ZRANGE', groups_key(q, name), -1, -1, 'WITHSCORES')[2]
-  if last then redis.call('PEXPIREAT', groups_key(q, name), last) end
+  local _, last_end = unpack(redis.call('ZRANGE', groups_key(q, name), -1, -1, 'WITHSCORES'))
+  if last_end then redis.call('PEXPIREAT', groups_key(q, name), last_end) end
 end
 
 -- Starts a cooldown of `delay` ms for a task name.

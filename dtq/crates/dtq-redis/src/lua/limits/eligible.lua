@@ -31,19 +31,25 @@ function eligible.name_start_time(q, name)
   return math.ceil(math.max(cooldowns.name_until(q, name), rate.next_start(q, name, rules.rate)))
 end
 
+-- Returns the number of free permits of a name. It is 0 during a backfill that may concern the groups of the name.
 local function free_permits(q, name)
   local rules = config.rules(q, name)
   local all = config.read(q)
-  if all.backfill_blocks and (rules.group_concurrency or all.has_overrides and rules.rotations[1]) then return 0 end
+  if all.backfill_blocks then
+    local has_groups = #rules.rotations > 0
+    local may_limit_groups = rules.group_concurrency or (has_groups and all.has_overrides)
+    if may_limit_groups then return 0 end
+  end
   return permits.available(q, name, rules.concurrency)
 end
 
 -- Returns how many tasks the limits of a name let start now.
 function eligible.allowance(q, name)
-  local count = free_permits(q, name)
-  if count == 0 or eligible.name_start_time(q, name) > q.now then return 0 end
-  local rules = config.rules(q, name)
-  return math.min(count, math.max(1, rate.available(q, name, rules.rate)))
+  local by_permits = free_permits(q, name)
+  if by_permits == 0 or eligible.name_start_time(q, name) > q.now then return 0 end
+  -- The start time has come, so the rate permits at least one start.
+  local by_rate = math.max(1, rate.available(q, name, config.rules(q, name).rate))
+  return math.min(by_permits, by_rate)
 end
 
 -- Returns how many parked tasks without a group wait for a limit instead of a worker. A rate limit counts only if
@@ -59,12 +65,14 @@ end
 -- Returns from when a parked task of a name may start; nil if there is none, or it needs a permit first.
 local function next_start(q, name)
   if free_permits(q, name) == 0 then return nil end
-  local time = 0
-  if parked.count(q, name) == 0 then time = round_robin.next_start(q, name) end
-  if not time then return nil end
-  return math.max(time, eligible.name_start_time(q, name))
+  local has_ungrouped = parked.count(q, name) > 0
+  if has_ungrouped then return eligible.name_start_time(q, name) end
+  local first_group_start = round_robin.next_start(q, name)
+  if not first_group_start then return nil end
+  return math.max(first_group_start, eligible.name_start_time(q, name))
 end
 
+-- Adds a name to the `eligible` set or removes it. A name that waits only for a time gets a due time.
 local function write_name(q, name)
   local time = next_start(q, name)
   local is_eligible -- true or nil, like the values of the set `q.eligible`
@@ -73,7 +81,8 @@ local function write_name(q, name)
   elseif time then
     due.set(q, due.limit(name), time)
   end
-  if q.eligible and q.eligible[name] == is_eligible then return end
+  local is_unchanged = q.eligible and q.eligible[name] == is_eligible
+  if is_unchanged then return end
   redis.call(is_eligible and 'SADD' or 'SREM', key(q), name)
   if q.eligible then q.eligible[name] = is_eligible end
 end
@@ -118,8 +127,9 @@ function eligible.invalidate_all(q)
   for name in pairs(config.names(q)) do eligible.invalidate(q, name) end
 end
 
+-- Returns the `eligible` set as it is stored. A call reads it once, and only if tasks may be parked.
 local function stored(q)
-  if not q.eligible then q.eligible = config.is_by_name(q) and queue.set_of(redis.call('SMEMBERS', key(q))) end
+  if not q.eligible and config.is_by_name(q) then q.eligible = queue.set_of(redis.call('SMEMBERS', key(q))) end
   return q.eligible or {}
 end
 

@@ -54,20 +54,20 @@ function parked.restore(q, lane, member)
   redis.call('ZADD', key(q, lane), '0', member)
 end
 
--- Adds an entry to the lane of a task name, or of a group in one of its rotations. Returns the number of unwritten
--- additions.
+-- Buffers an entry for the lane of a task name, or of a group in one of its rotations. Returns the number of buffered
+-- entries.
 function parked.add(q, entry, name, rotation, group)
   local lane = group and rotation .. ' ' .. group or name
   local member = ready.sortable(entry, RANKS)
-  local all = q.parked or { count = 0, by_lane = {} }
+  if not q.parked then q.parked = { count = 0, by_lane = {} } end
+  local all = q.parked
   all.count = all.count + 1
-  local added = all.by_lane[lane]
+  local added = all.by_lane[lane] -- Its items are the arguments of the lane's ZADD: scores and members.
   if added then
     added[#added + 1] = '0'
     added[#added + 1] = member
   else
     added = { '0', member, name = name, rotation = rotation, group = group, lane = lane, growth = 0 }
-    q.parked = all
     all.by_lane[lane] = added
     all[#all + 1] = added
   end

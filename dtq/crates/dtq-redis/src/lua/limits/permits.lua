@@ -3,7 +3,7 @@
 --
 --   permits:<lane>   set: the entries of the running tasks of a limited task name, or of a group in its scope
 --
--- The record of a running task has a `permit` if its end may let another task start. It is the lane, or an empty text
+-- The record of a running task has a `permit` if its end may let another task start. It is the lane, or ONLY_QUEUE
 -- if only the queue has a limit. The queue needs no set, because its running tasks are the pending entries of its
 -- streams.
 --
@@ -23,7 +23,7 @@ local tasks = require('tasks')
 -- The position of the suspects in `ready.STREAMS`. No limit applies to the streams before them.
 local FIRST_STREAM = 3
 
-local permits = {}
+local permits = { ONLY_QUEUE = '' }
 
 local function key(q, lane) return q.root .. 'permits:' .. lane end
 
@@ -44,19 +44,24 @@ function permits.has(q, task)
   return redis.call('SISMEMBER', key(q, task.name), task.entry) == 1
 end
 
--- Gives a running task its permits.
+-- Gives a running task its permits, and notes them in its record.
 function permits.acquire(q, task)
-  local rules = config.rules(q, task.name)
   local group = task.options.group
-  local lane = config.lane(task.name, group)
+  local is_name_limited = config.rules(q, task.name).concurrency
   local is_group_limited = group and overrides.limits_of(q, task.name, group)
-  if rules.concurrency then redis.call('SADD', key(q, task.name), task.entry) end
+  if is_name_limited then redis.call('SADD', key(q, task.name), task.entry) end
   if is_group_limited then redis.call('SADD', key(q, config.counted_in(q, task.name, group)), task.entry) end
 
-  local is_lane_limited = rules.concurrency or is_group_limited
-  if not is_lane_limited and not config.read(q).concurrency then return end
+  local permit
+  if is_name_limited or is_group_limited then
+    permit = config.lane(task.name, group)
+  elseif config.read(q).concurrency then
+    permit = permits.ONLY_QUEUE
+  else
+    return
+  end
   if not task.has_record then tasks.attach(task, tasks.text(q, task.id)) end
-  task.record.permit = is_lane_limited and lane or ''
+  task.record.permit = permit
   tasks.update(q, task)
 end
 
@@ -64,9 +69,10 @@ end
 function permits.release(q, entry, name, group)
   redis.call('SREM', key(q, name), entry)
   if not group then return false end
-  -- The scope may have changed since the task started.
-  local of_name = redis.call('SREM', key(q, config.lane(name, group)), entry)
-  return of_name + redis.call('SREM', key(q, config.lane('', group)), entry) > 0
+  -- The scope may have changed since the task started, so the permit may be in either.
+  local was_in_name = redis.call('SREM', key(q, config.lane(name, group)), entry) == 1
+  local was_in_queue = redis.call('SREM', key(q, config.lane(config.QUEUE_SCOPE, group)), entry) == 1
+  return was_in_name or was_in_queue
 end
 
 -- Deletes the permits of a task name that has no concurrency limit any more.
@@ -81,27 +87,32 @@ function permits.begin_backfill(q, options)
   all.backfill_blocks = options.blocks or all.backfill_blocks
 end
 
--- Gives permits to BATCH running tasks from a position. Returns the next position, or nil after the last task.
+-- Gives the running task at an entry the permits of the current limits.
+local function reacquire(q, entry)
+  local fields = ready.read(q, entry)
+  if not fields then return end
+  local task = tasks.load(q, entry, fields)
+  -- It may have a permit of a limit that was removed since.
+  if task.record.permit then permits.release(q, entry, config.parse_lane(task.record.permit)) end
+  permits.acquire(q, task)
+end
+
+-- Gives permits to BATCH running tasks, from an id in the stream at a position of `ready.STREAMS`. Returns the next
+-- value of `backfill`, or nil after the last task.
 local function backfill_from(q, first_stream, from)
   local budget = queue.BATCH
   for position = first_stream, #ready.STREAMS do
     local priority = ready.STREAMS[position]
     while true do
       -- Fails if the stream or its consumer group is missing, in which case no entry is pending.
-      local page = redis.pcall('XPENDING', q.root .. 'p' .. priority, ready.GROUP, from, '+', budget)
+      local page = redis.pcall('XPENDING', ready.key(q, priority), ready.GROUP, from, '+', budget)
       if page.err or #page == 0 then break end
       for _, pending in ipairs(page) do
-        local entry = priority .. '-' .. pending[1]
-        local fields = ready.read(q, entry)
-        if fields then
-          local task = tasks.load(q, entry, fields)
-          -- It may have a permit of a limit that was removed since.
-          if task.record.permit then permits.release(q, entry, config.parse_lane(task.record.permit)) end
-          permits.acquire(q, task)
-        end
+        local id = pending[1]
+        reacquire(q, priority .. '-' .. id)
+        from = '(' .. id
       end
 
-      from = '(' .. page[#page][1]
       budget = budget - #page
       if budget <= 0 then return position .. ' ' .. from end
     end

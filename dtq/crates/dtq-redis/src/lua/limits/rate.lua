@@ -11,6 +11,9 @@
 
 local queue = require('queue')
 
+-- The positions in a rate.
+local STARTS, SECONDS, BURST = 1, 2, 3
+
 -- QUEUE: the lane of the whole queue.
 local rate = { QUEUE = '' }
 
@@ -18,10 +21,10 @@ local function key(q, lane) return q.root .. 'rate:' .. lane end
 
 -- Returns the time between two evenly spaced starts, in ms.
 local function interval_of(limit)
-  return limit[2] * 1000 / limit[1] -- seconds / starts
+  return limit[SECONDS] * 1000 / limit[STARTS]
 end
 
--- Returns the three stored numbers of a lane, or nothing.
+-- Returns the time of the last start in a lane, its TAT and its interval. Returns nothing if no start counts any more.
 local function read_usage(q, lane)
   local text = redis.call('GET', key(q, lane))
   if not text then return end
@@ -29,18 +32,22 @@ local function read_usage(q, lane)
   return tonumber(used_at), tonumber(tat), tonumber(interval)
 end
 
--- Returns how many ms it takes to refill one start, the whole burst, and its used part. After a change, the burst
--- refills at the faster of the two rates until the next start: see `Rate::bucket` in dtq-core.
+-- Describes a lane as a bucket of starts that refills over time. Returns, each in ms of refill time: one start, the
+-- whole burst, and the part of it that is used. After a change, the burst refills at the faster of the two rates until
+-- the next start: see `Rate::bucket` in dtq-core.
 local function bucket(q, lane, limit)
   local used_at, tat, old_interval = read_usage(q, lane)
   local interval = interval_of(limit)
-  if not old_interval then return interval, limit[3] * interval, 0 end
+  if not old_interval then return interval, limit[BURST] * interval, 0 end
 
   interval = math.min(old_interval, interval)
-  local size = limit[3] * interval
-  local used = math.min((tat - used_at) * (interval / old_interval), size) - (q.now - used_at)
+  local size = limit[BURST] * interval
+  local used_at_last_start = math.min((tat - used_at) * (interval / old_interval), size)
+  local refilled_since = q.now - used_at
+  local used = used_at_last_start - refilled_since
   local was_clock_set_back = used > size + 1
-  return interval, size, was_clock_set_back and 0 or math.max(used, 0)
+  if used < 0 or was_clock_set_back then used = 0 end
+  return interval, size, used
 end
 
 -- Returns the time from which the next task may start, or 0 if it need not wait.
@@ -48,7 +55,8 @@ function rate.next_start(q, lane, limit)
   if not limit then return 0 end
   local interval, size, used = bucket(q, lane, limit)
   local wait = used + interval - size
-  return wait > 0 and q.now + wait or 0
+  if wait <= 0 then return 0 end
+  return q.now + wait
 end
 
 -- Returns how many tasks may start now.
@@ -56,7 +64,7 @@ function rate.available(q, lane, limit)
   if not limit then return math.huge end
   local interval, size, used = bucket(q, lane, limit)
   local count = math.floor((size - used + 0.001) / interval) -- Stored times have three decimals.
-  return math.max(0, math.min(count, limit[3]))
+  return math.max(0, math.min(count, limit[BURST]))
 end
 
 -- Counts tasks that start now.

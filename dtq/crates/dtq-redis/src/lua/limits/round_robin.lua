@@ -36,6 +36,10 @@ local rate = require('limits/rate')
 local FRACTION_GAP = 3
 local MAX_FRACTION = 9996
 
+-- Which groups a move to the back applies to, as options of ZADD: those that are not in the rotation yet, those that
+-- are, or both.
+local ONLY_ABSENT, ONLY_PRESENT, ALL = 'NX', 'XX', 'CH'
+
 -- How long a worker can continue a turn, in ms.
 local OPEN_TURN_TTL = '60000'
 
@@ -48,13 +52,20 @@ local function open_turn_key(q, rotation, worker) return q.root .. 'open_turn:' 
 -- Returns the bound of the scores that permit a start now.
 local function until_now(q) return '(' .. queue.digits(q.now + 1) end
 
+-- Returns whether a group is in a rotation, and its score permits a start now.
+local function is_due(q, rotation, group)
+  local score = redis.call('ZSCORE', rotation_key(q, rotation), group)
+  return score and math.floor(score) <= q.now
+end
+
 -- Returns from when the rate and the cooldown of a group permit a start; nil if it is paused. `cooldown_until` is 0
 -- without a cooldown.
 function round_robin.start_time(q, name, group, cooldown_until)
-  local concurrency, limit = overrides.limits_of(q, name, group)
+  local concurrency, group_rate = overrides.limits_of(q, name, group)
   if concurrency == 0 then return nil end
-  if not limit then return cooldown_until end
-  return math.max(cooldown_until, math.ceil(rate.next_start(q, config.counted_in(q, name, group), limit)))
+  if not group_rate then return cooldown_until end
+  local by_rate = rate.next_start(q, config.counted_in(q, name, group), group_rate)
+  return math.max(cooldown_until, math.ceil(by_rate))
 end
 
 -- Returns the number of free permits of a group.
@@ -69,7 +80,8 @@ end
 local function reserve_fractions(q, count)
   if not q.fraction then
     local time, fraction = string.match(redis.call('GET', q.root .. 'fraction') or '', '^(%d+) (%d+)$')
-    q.fraction = time == q.now_text and tonumber(fraction) or 0
+    local is_same_ms = time == q.now_text
+    q.fraction = is_same_ms and tonumber(fraction) or 0
   end
   local before = q.fraction
   q.fraction = before + count * FRACTION_GAP
@@ -77,32 +89,36 @@ local function reserve_fractions(q, count)
   return before
 end
 
--- Moves a list of groups to the back, or out of the rotation if they are paused. `condition`: `NX` if they join the
--- rotation, `XX` if they must be in it, or `CH` for both. `fractions`: one for each group, if the caller has reserved
--- them.
--- `follows_peers`: a group that has to wait goes behind the others that wait for the same time.
+-- Moves a list of groups to the back of a rotation, or out of it if they are paused.
+-- condition       ONLY_ABSENT, ONLY_PRESENT or ALL
+-- fractions       one for each group, or nil if the caller has not reserved them
+-- follows_peers   whether a group that has to wait goes behind the others that wait for the same time
 local function move_to_back(q, name, rotation, groups, condition, fractions, follows_peers)
   if #groups == 0 then return end
-  local before = not fractions and reserve_fractions(q, #groups)
+  local base = not fractions and reserve_fractions(q, #groups)
   local has_cooldowns = cooldowns.has_groups(q, name)
   local may_wait = has_cooldowns or config.rules(q, name).group_rate or config.read(q).has_overrides
 
-  local scores = {}
+  local scores = {} -- the arguments of ZADD: score, group, score, group, ..
   for i, group in ipairs(groups) do
-    local time = 0
+    local start_time = 0
     if may_wait then
       local cooldown_until = has_cooldowns and cooldowns.restart_group(q, name, group) or 0
-      time = round_robin.start_time(q, name, group, cooldown_until)
+      start_time = round_robin.start_time(q, name, group, cooldown_until)
     end
-    if time then
-      local fraction = fractions and fractions[i] or before + i * FRACTION_GAP
-      if follows_peers and time > q.now then fraction = MAX_FRACTION end
-      local millis = time > q.now and queue.digits(time) or q.now_text
+
+    local is_paused = not start_time
+    if is_paused then
+      redis.call('ZREM', rotation_key(q, rotation), group)
+    else
+      local millis = q.now_text
+      local fraction = fractions and fractions[i] or base + i * FRACTION_GAP
+      local has_to_wait = start_time > q.now
+      if has_to_wait then millis = queue.digits(start_time) end
+      if has_to_wait and follows_peers then fraction = MAX_FRACTION end
       local last = #scores
       scores[last + 1] = string.format('%s.%04d', millis, math.min(MAX_FRACTION, fraction))
       scores[last + 2] = group
-    else
-      redis.call('ZREM', rotation_key(q, rotation), group)
     end
   end
   if #scores > 0 then redis.call('ZADD', rotation_key(q, rotation), condition, unpack(scores)) end
@@ -124,9 +140,9 @@ end
 
 -- If a group has used up a rate that a name shares, lets its peers wait for the next start, and go first then.
 local function defer_peers(q, name, group)
-  if config.scope(q, name) == '' and (round_robin.start_time(q, name, group, 0) or 0) > q.now then
-    move_queued(q, name, { group }, 'XX')
-  end
+  if not config.shares_group_limits(q) then return end
+  local by_rate = round_robin.start_time(q, name, group, 0) -- This is nil if the group is paused.
+  if by_rate and by_rate > q.now then move_queued(q, name, { group }, ONLY_PRESENT) end
 end
 
 -- Returns the items of a list that have a group, in one list for each rotation.
@@ -145,7 +161,8 @@ local function by_rotation(items)
   return lists
 end
 
--- Stores the `growth` of some lanes of one rotation. Returns whether a group has joined it.
+-- Adds the `growth` of some lanes of one rotation to their stored sizes. A group joins the rotation with its first
+-- task, and leaves it with its last, which sets `is_empty` of its lane. Returns whether a group has joined.
 local function resize(q, lanes)
   local rotation = lanes[1].rotation
   local groups = {}
@@ -172,7 +189,7 @@ local function resize(q, lanes)
     redis.call('ZREM', sizes_key(q, rotation), unpack(emptied))
     redis.call('ZREM', rotation_key(q, rotation), unpack(emptied))
   end
-  move_to_back(q, lanes[1].name, rotation, joined, 'NX', nil, config.scope(q, lanes[1].name) == '')
+  move_to_back(q, lanes[1].name, rotation, joined, ONLY_ABSENT, nil, config.shares_group_limits(q))
   return #joined > 0
 end
 
@@ -180,7 +197,8 @@ end
 function round_robin.flush(q, names)
   if not q.parked then return end
   for _, lanes in ipairs(by_rotation(parked.flush(q))) do
-    if resize(q, lanes) then names[lanes[1].name] = true end
+    local has_new_group = resize(q, lanes)
+    if has_new_group then names[lanes[1].name] = true end
   end
 end
 
@@ -215,6 +233,7 @@ function round_robin.next_start(q, name)
   return time < math.huge and time or nil
 end
 
+-- Returns the turn of a group, before it has taken any task. `size` is nil unless the tasks run in batches.
 local function new_turn(name, rotation, group, size)
   return {
     name = name, rotation = rotation, group = group, lane = rotation .. ' ' .. group,
@@ -242,9 +261,11 @@ local function without_peers(round)
   return first
 end
 
--- Returns turns for the first `slots` groups, and for each name the number of its groups that were read.
+-- Returns a round with turns for the first `slots` groups that may start a task now. Also returns for each name the
+-- number of its groups that were read.
 local function first_groups(q, allowances, priority, slots)
-  local has_several = next(allowances, (next(allowances))) ~= nil
+  local first_name = next(allowances)
+  local has_several_names = next(allowances, first_name) ~= nil
   local batch_sizes = config.read(q).batch_size
   local round = {}
   local counts = {}
@@ -253,50 +274,57 @@ local function first_groups(q, allowances, priority, slots)
     local key = rotation_key(q, rotation)
     local count = queue.integer(math.min(slots, allowance))
     local groups = redis.call('ZRANGEBYSCORE', key, '-inf', until_now(q), 'LIMIT', '0', count)
-    local scores = has_several and groups[1] and redis.call('ZMSCORE', key, unpack(groups))
+    -- The scores are needed only to merge the rotations of several names.
+    local scores = has_several_names and #groups > 0 and redis.call('ZMSCORE', key, unpack(groups))
     counts[name] = #groups
     for i, group in ipairs(groups) do
       round[#round + 1] = new_turn(name, rotation, group, batch_sizes and batch_sizes[name])
       if scores then round[#round].score = tonumber(scores[i]) end
     end
   end
-  if has_several then table.sort(round, function(one, other) return one.score < other.score end) end
-  if has_several and config.scope(q, next(allowances)) == '' then round = without_peers(round) end
+  if has_several_names then
+    table.sort(round, function(one, other) return one.score < other.score end)
+    if config.shares_group_limits(q) then round = without_peers(round) end
+  end
   for i = #round, slots + 1, -1 do round[i] = nil end
   return round, counts
 end
 
--- Returns the rest of a turn that a worker had too few slots for, if that group may still start tasks.
+-- Takes and returns the rest of a turn that a worker had too few slots for. Returns nil if there is none, or if its
+-- group may not start a task now.
 local function open_turn(q, name, priority, worker)
   local rotation = name .. ' ' .. priority
   local size, group = string.match(redis.call('GETDEL', open_turn_key(q, rotation, worker)) or '', '^(%d+) (.*)$')
-  local score = group and redis.call('ZSCORE', rotation_key(q, rotation), group)
-  if not score or math.floor(score) > q.now then return nil end
+  if not group or not is_due(q, rotation, group) then return nil end
   return new_turn(name, rotation, group, tonumber(size))
 end
 
--- Takes up to `count` tasks out of the lane of a turn, as far as the limits of its group permit.
+-- Takes up to `count` tasks out of the lane of a turn, as far as the limits of its group permit. Sets `members` and
+-- `growth` of the turn.
 local function take(q, turn, count)
-  local concurrency, limit = overrides.limits_of(q, turn.name, turn.group)
-  if concurrency or limit then
+  local concurrency, group_rate = overrides.limits_of(q, turn.name, turn.group)
+  if concurrency or group_rate then
     local lane = config.counted_in(q, turn.name, turn.group)
-    local by_rate = limit and rate.available(q, lane, limit) or math.huge
+    local by_rate = rate.available(q, lane, group_rate)
     turn.permits = permits.available(q, lane, concurrency)
-    turn.moves = by_rate == 0
+    turn.moves = by_rate == 0 -- Its score was too early.
     turn.has_group_limit = true
     count = math.min(count, turn.permits, by_rate)
   end
 
   turn.members = count > 0 and parked.pop(q, turn.lane, count) or {}
-  if count > 0 and #turn.members == 0 then
-    -- Another program has deleted the lane, so the stored size is wrong.
+  local was_lane_deleted = count > 0 and #turn.members == 0
+  if was_lane_deleted then
+    -- Another program has deleted it, so the stored size is wrong. This removes the group from the rotation.
     turn.growth = -math.huge
     resize(q, { turn })
   end
-  turn.growth = -#turn.members / 2 -- Each member is followed by its score.
+  local taken = #turn.members / 2 -- Each member is followed by its score.
+  turn.growth = -taken
 end
 
--- Gives each group one whole turn, until the slots are used up. Returns the turns that it has reached.
+-- Lets each turn take one whole batch, or one task if its name has no batches, until the slots are used up. Returns the
+-- turns that it has reached.
 local function take_batches(q, round, allowances, slots)
   local reached = {}
   for _, turn in ipairs(round) do
@@ -325,63 +353,76 @@ function round_robin.begin_round(q, allowances, priority, slots, worker)
     end
   end
 
-  local round, shares = first_groups(q, allowances, priority, slots)
+  local round, group_counts = first_groups(q, allowances, priority, slots)
   if has_batches then return take_batches(q, round, allowances, slots) end
-  -- Replaces each name's number of groups with the number of tasks that each of these groups may take.
-  for name, count in pairs(shares) do shares[name] = math.floor(math.min(slots / #round, allowances[name] / count)) end
+
+  local shares = {} -- by name: how many tasks each of its groups may take
+  for name, group_count in pairs(group_counts) do
+    shares[name] = math.floor(math.min(slots / #round, allowances[name] / group_count))
+  end
   for _, turn in ipairs(round) do take(q, turn, shares[turn.name]) end
   return round
 end
 
--- Called for each task of a turn that starts.
+-- Notes in a turn that one of its tasks has started.
 function round_robin.count_start(turn)
   turn.moves = true
   turn.permits = turn.permits - 1
 end
 
--- Moves the groups that have started a task to the back. The others, whose tasks had expired, keep their turn unless
--- `moves_all` is true.
+-- Lets a worker continue a turn in its next claim, if the turn has taken less than a whole batch.
+local function keep_open(q, turn, worker)
+  local taken = -turn.growth
+  local missing = turn.size - taken
+  if missing <= 0 then return end
+  redis.call('SET', open_turn_key(q, turn.rotation, worker), missing .. ' ' .. turn.group, 'PX', OPEN_TURN_TTL)
+end
+
+-- Ends the turns of one rotation, see `end_round`.
+local function end_turns(q, turns, worker, moves_all)
+  resize(q, turns)
+  local name, rotation = turns[1].name, turns[1].rotation
+  local served = {}
+  local fractions = {}
+  local blocked = {}
+  for _, turn in ipairs(turns) do
+    local moves = turn.moves or moves_all
+    if turn.permits == 0 then
+      blocked[#blocked + 1] = turn.group
+    elseif moves and not turn.is_empty then
+      served[#served + 1] = turn.group
+      fractions[#fractions + 1] = turn.fraction
+      if turn.size then keep_open(q, turn, worker) end
+    end
+  end
+  move_to_back(q, name, rotation, served, ONLY_PRESENT, fractions)
+  if #blocked > 0 then redis.call('ZREM', rotation_key(q, rotation), unpack(blocked)) end
+end
+
+-- Ends a round. A group without a task or a free permit leaves its rotation, and one that has started a task moves to
+-- the back. The others, whose tasks had expired, keep their place unless `moves_all` is true.
 function round_robin.end_round(q, round, worker, moves_all)
   if #round == 0 then return end
-  local before = reserve_fractions(q, #round)
-  for i, turn in ipairs(round) do turn.fraction = before + i * FRACTION_GAP end
-
-  for _, turns in ipairs(by_rotation(round)) do
-    resize(q, turns)
-    local rotation = turns[1].rotation
-    local served = {}
-    local fractions = {}
-    local blocked = {}
-    for _, turn in ipairs(turns) do
-      if turn.permits == 0 then
-        blocked[#blocked + 1] = turn.group
-      elseif (turn.moves or moves_all) and not turn.is_empty then
-        served[#served + 1] = turn.group
-        fractions[#fractions + 1] = turn.fraction
-        local missing = turn.size and turn.size + turn.growth -- how many tasks the worker lacks for a full batch
-        if missing and missing > 0 then
-          redis.call('SET', open_turn_key(q, rotation, worker), missing .. ' ' .. turn.group, 'PX', OPEN_TURN_TTL)
-        end
-      end
-    end
-    move_to_back(q, turns[1].name, rotation, served, 'XX', fractions)
-    if #blocked > 0 then redis.call('ZREM', rotation_key(q, rotation), unpack(blocked)) end
-  end
+  local base = reserve_fractions(q, #round)
+  for i, turn in ipairs(round) do turn.fraction = base + i * FRACTION_GAP end
+  for _, turns in ipairs(by_rotation(round)) do end_turns(q, turns, worker, moves_all) end
 
   for _, turn in ipairs(round) do
-    if turn.growth < 0 then defer_peers(q, turn.name, turn.group) end
+    local has_taken_tasks = turn.growth < 0
+    if has_taken_tasks then defer_peers(q, turn.name, turn.group) end
   end
 end
 
 -- Returns groups to the rotations that they have left. Called when they have released a permit. Peers that have not
 -- left move too, because they could otherwise take every permit from one that has.
 function round_robin.rejoin(q, name, groups)
-  move_queued(q, name, groups, config.scope(q, name) == '' and 'CH' or 'NX')
+  local condition = config.shares_group_limits(q) and ALL or ONLY_ABSENT
+  move_queued(q, name, groups, condition)
 end
 
 -- Computes the scores of a group again, because its TAT, its cooldown or its override has changed.
 function round_robin.rescore(q, name, group)
-  move_queued(q, name, { group }, 'CH')
+  move_queued(q, name, { group }, ALL)
 end
 
 -- Begins to compute the scores of all groups of a name again. The caller writes the configuration.
@@ -401,11 +442,13 @@ function round_robin.continue_rescoring(q)
     local next_cursor, page = unpack(redis.call('ZSCAN', sizes_key(q, rotation), cursor, 'COUNT', queue.BATCH))
     local blocked = {}
     for i = 1, #page, 2 do
-      local score = redis.call('ZSCORE', rotation_key(q, rotation), page[i])
-      if not score or math.floor(score) > q.now then blocked[#blocked + 1] = page[i] end
+      local group = page[i]
+      if not is_due(q, rotation, group) then blocked[#blocked + 1] = group end
     end
-    move_to_back(q, string.match(rotation, '^%S+'), rotation, blocked, 'CH')
-    cursors[rotation] = next_cursor ~= '0' and next_cursor or nil
+    local name = string.match(rotation, '^%S+')
+    move_to_back(q, name, rotation, blocked, ALL)
+    if next_cursor == '0' then next_cursor = nil end -- The scan is complete.
+    cursors[rotation] = next_cursor
     budget = budget - #page / 2
     if budget <= 0 then break end
   end

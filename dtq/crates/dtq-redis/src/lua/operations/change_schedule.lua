@@ -7,70 +7,85 @@ local protocol = require('protocol')
 local queue = require('queue')
 local schedules = require('schedules')
 
--- A function for each action. It returns nothing if it has changed the schedule, and otherwise `unchanged` or the
--- outcome.
+-- A function for each action. It returns `changed`, `unchanged`, or the reply that refuses the action. `wanted` has the
+-- `definition` and `skips_overlaps` of a schedule to add or change.
 local actions = {}
 
-local function is_same(schedule, skips_overlaps, definition)
-  return schedule.origin == 'client' and schedules.is_defined_as(schedule, skips_overlaps, definition)
+-- Returns whether a client has already defined a schedule as the request does.
+local function is_as_wanted(schedule, wanted)
+  return schedule.origin == 'client' and schedules.is_defined_as(schedule, wanted.skips_overlaps, wanted.definition)
 end
 
-function actions.add(q, name, schedule, in_code, skips_overlaps, definition)
-  if schedule and schedule.origin == 'client' then
-    return is_same(schedule, skips_overlaps, definition) and 'unchanged' or 'exists'
+-- Adds a schedule. It replaces an `old` one that no worker declares any more, and keeps its pause.
+function actions.add(q, name, old, wanted)
+  if old then
+    if is_as_wanted(old, wanted) then return 'unchanged' end
+    if old.origin == 'client' or schedules.is_declared(q, old) then return 'exists' end
   end
-  if in_code then return 'exists' end
-  local new = schedules.new(q, name, 'client', skips_overlaps, definition)
-  new.paused = schedule ~= nil and schedule.paused
-  schedules.restart(q, name, new, q.now)
-  schedules.write(q, name, new)
+  local schedule = schedules.new(q, name, 'client', wanted.skips_overlaps, wanted.definition)
+  if old then schedule.paused = old.paused end
+  schedules.restart(q, name, schedule, q.now)
+  schedules.write(q, name, schedule)
+  return 'changed'
 end
 
-function actions.change(q, name, schedule, in_code, skips_overlaps, definition)
-  if in_code then return 'in_code' end
-  if is_same(schedule, skips_overlaps, definition) then return 'unchanged' end
+-- Replaces the definition of a schedule. One that no worker declares any more belongs to the clients from then on.
+function actions.change(q, name, schedule, wanted)
+  if schedules.is_declared(q, schedule) then return 'in_code' end
+  if is_as_wanted(schedule, wanted) then return 'unchanged' end
   schedule.origin = 'client'
   schedule.undeclared = nil
-  schedule.skips_overlaps = skips_overlaps
-  schedule.definition = definition
+  schedule.skips_overlaps = wanted.skips_overlaps
+  schedule.definition = wanted.definition
   schedules.restart(q, name, schedule, schedules.handled_until(q, schedule))
   schedules.write(q, name, schedule)
+  return 'changed'
 end
 
+-- Pauses a schedule. The new revision rejects the runs that a worker is computing.
 function actions.pause(q, name, schedule)
   if schedule.paused then return 'unchanged' end
   schedule.paused = true
   schedule.revision = schedule.revision + 1
+  -- An undeclared schedule keeps its next check, which deletes it.
   if not schedule.undeclared then due.set_schedule(q, name, nil) end
   schedules.write(q, name, schedule)
+  return 'changed'
 end
 
+-- Resumes a schedule from now, without the runs of its pause. An undeclared one waits until a worker declares it.
 function actions.resume(q, name, schedule)
   if not schedule.paused then return 'unchanged' end
   schedule.paused = false
   if not schedule.undeclared then schedules.restart(q, name, schedule, q.now) end
   schedules.write(q, name, schedule)
+  return 'changed'
 end
 
-function actions.remove(q, name, _, in_code)
-  if in_code then return 'in_code' end
+-- Removes a schedule. `schedule` is nil if it is damaged.
+function actions.remove(q, name, schedule)
+  if schedule and schedules.is_declared(q, schedule) then return 'in_code' end
   schedules.remove(q, name)
+  return 'changed'
 end
 
 return protocol.operation(function(q, request, attachments)
   local action = request.action
-  local name = request.name
-  local new = request.schedule
-  local schedule, text = schedules.read(q, name)
-  -- A schedule that no worker declares any more can be replaced, but keeps its pause.
-  local in_code = schedule and schedule.origin == 'code' and q.now < schedule.declared_until
-  local needs_no_schedule = action == 'add' or (action == 'remove' and text)
-  if not schedule and not needs_no_schedule then return 'not_found' end
-  local definition = new and schedules.definition(new, attachments)
-  local refusal = actions[action](q, name, schedule, in_code, new and new.skips_overlaps, definition)
-  if refusal == 'unchanged' then return 'done' end
-  if refusal then return refusal end
-  queue.audit(q, request.audit, 0)
+  q.schedule_name = request.name
+  local schedule, is_damaged = schedules.read(q, request.name)
+  local applies_without_schedule = action == 'add' or (action == 'remove' and is_damaged)
+  if not schedule and not applies_without_schedule then return 'not_found' end
+
+  local wanted = request.schedule and {
+    definition = schedules.definition(request.schedule, attachments),
+    skips_overlaps = request.schedule.skips_overlaps,
+  }
+  local outcome = actions[action](q, request.name, schedule, wanted)
+  if outcome == 'unchanged' then return 'done' end
+  if outcome ~= 'changed' then return outcome end
+
+  local changed_tasks = 0
+  queue.audit(q, request.audit, changed_tasks)
   queue.close(q)
   return 'done'
 end)

@@ -46,6 +46,7 @@ local eligible = require('limits/eligible')
 local leases = require('leases')
 local limits = require('limits')
 local order = require('order')
+local protocol = require('protocol')
 local queue = require('queue')
 local rate = require('limits/rate')
 local ready = require('ready')
@@ -61,6 +62,9 @@ local WATCH_GRACE = 1000
 -- A worker that may not reclaim yet checks again after this many ms.
 local RECLAIM_PAUSE = 500
 
+-- Stands for a missing duration in the reply.
+local NO_TIME = -1
+
 -- An empty table that is never changed.
 local NONE = {}
 
@@ -74,18 +78,20 @@ local NONE = {}
 --   has_suspect_for_others   a suspect is left for another worker
 --   status, next_due, next_expiry, schedules, lost, has_suspects, over_quota   items of the reply
 local function new_claim(ARGV)
-  local extra = ARGV[8] and cjson.decode(ARGV[8]) or NONE
+  local _, worker, consumer, max_tasks, reclaims_until, mode, manifest, extra_json = unpack(ARGV)
   local claim = {
     -- The request.
-    worker = ARGV[2],
-    consumer = ARGV[3],
-    reclaims_until = tonumber(ARGV[5]),
-    accepts_suspect = ARGV[6] == 'suspect',
-    unknown = (extra.unknown or extra.quota) and queue.set_of(extra.unknown) or NONE,
-    quota_names = extra.quota and queue.set_of(extra.quota.names) or NONE,
+    worker = worker,
+    consumer = consumer,
+    reclaims_until = tonumber(reclaims_until),
+    accepts_suspect = mode == 'suspect',
+    is_for_resumptions = mode == 'resumptions',
+    manifest = manifest ~= '' and manifest, -- false if the manifest has no limits
+    unknown = NONE, -- the set of task names that the claim skips
+    quota_names = NONE,
 
     -- The budget.
-    slots = tonumber(ARGV[4]),
+    slots = tonumber(max_tasks),
     skips_left = queue.BATCH, -- how many more tasks the claim may park or remove
     bytes = ready.BYTES,
     largest = false, -- the size of the largest payload, if it is large
@@ -95,26 +101,32 @@ local function new_claim(ARGV)
     free = {}, -- by task name: whether no limit concerns it
     deliveries = {},
   }
-  if ARGV[8] then
-    claim.forces_sweep = extra.sweep
-    claim.releases = extra.releases
-    claim.running = extra.running and queue.set_of(extra.running) -- the set of entries that the worker has received
-    if extra.quota then delivery.set_quota(claim, extra.quota.max) end
+  if not extra_json then return claim end
+
+  local extra = cjson.decode(extra_json)
+  claim.forces_sweep = extra.sweep
+  claim.releases = extra.releases
+  claim.running = extra.running and queue.set_of(extra.running) -- the set of entries that the worker has received
+  claim.unknown = queue.set_of(extra.unknown)
+  if extra.quota then
+    claim.quota_names = queue.set_of(extra.quota.names)
+    delivery.set_quota(claim, extra.quota.max)
   end
   return claim
 end
 
 local function reply(q, claim)
   return {
-    q.now, claim.status or '', claim.next_due or -1, claim.next_expiry or -1,
+    q.now, claim.status or '', claim.next_due or NO_TIME, claim.next_expiry or NO_TIME,
     claim.schedules or false, claim.lost or false,
     claim.has_suspects or false, claim.over_quota or false, unpack(claim.deliveries),
   }
 end
 
--- Reads the state of the queue with one command. Other files describe its keys: limits/config.lua (`limits`), due.lua
--- (`next`), ready.lua (`priorities`, `large`), clock_changes.lua (`clock`, `restarting`), selection.lua (`turn`) and
--- reclaim.lua (`sweep`, `expiry`, `cleanup`).
+-- Reads and returns the state of the queue, and copies parts of it to `q` and `claim`. A field is false if its key is
+-- missing. Other files describe the keys: limits/config.lua (`limits`), due.lua (`next`), ready.lua (`priorities`,
+-- `large`), clock_changes.lua (`clock`, `restarting`), selection.lua (`turn`) and reclaim.lua (`sweep`, `expiry`,
+-- `cleanup`).
 local function read_state(q, claim)
   local root = q.root
   local values = redis.call('MGET',
@@ -129,36 +141,52 @@ local function read_state(q, claim)
   claim.streams = priorities or ''
   claim.ungrouped_turns = turn or ''
   return {
-    has_config = config_text and true, next_due = next_due and tonumber(next_due),
-    priorities = (ready.split(claim.streams)),
-    sweep = tonumber(sweep or 0), has_backlog = has_backlog, cleanup = cleanup, large = large, watch = watch,
-    restarting = restarting, expiry = expiry and tonumber(expiry),
+    has_config = config_text and true,
+    has_backlog = has_backlog,
+    has_large_payloads = large and true,
+    priorities = ready.task_streams(claim.streams),
+    next_due = next_due and tonumber(next_due),
+    watch = watch,
+    sweep = tonumber(sweep or 0), -- Without the key, a sweep is due.
+    expiry = expiry and tonumber(expiry),
+    cleanup = cleanup,
+    restarting = restarting,
   }
 end
 
-local function promote(q, task)
-  if not tasks.is_expired(q, task) then return order.promote(q, task) end
-  attempt.expire(q, task)
+-- Handles what is due: expires ready tasks, adds schedules to the reply, promotes tasks, and ends the waits of limits
+-- and of held groups.
+local function handle_due(q, claim)
+  local function promote_or_expire(task)
+    if tasks.is_expired(q, task) then
+      attempt.expire(q, task)
+    else
+      order.promote(q, task)
+    end
+  end
+
+  backlog.expire_ready(q, attempt.expire)
+  claim.schedules = schedules.claim(q, ready.BYTES)
+  backlog.promote_due(q, promote_or_expire, {
+    limit = function(name) limits.name_due(q, name) end,
+    hold_end = function(id) order.release(q, id) end,
+  })
 end
 
--- Promotes due tasks and reclaims lost ones. Returns the state of the queue after that.
+-- Continues any repair of the queue, promotes due tasks and reclaims lost ones. Returns the state of the queue after
+-- that.
 local function promote_and_reclaim(q, claim, state)
-  local is_sweep = q.now <= claim.reclaims_until and (claim.forces_sweep or q.now >= state.sweep)
-  if clock_changes.recover(q, claim.streams, state.restarting) then state = read_state(q, claim) end
+  local may_reclaim = q.now <= claim.reclaims_until
+  local is_sweep = may_reclaim and (claim.forces_sweep or q.now >= state.sweep)
+
+  local has_restarted_waits = clock_changes.recover(q, claim.streams, state.restarting)
+  if has_restarted_waits then state = read_state(q, claim) end
   if state.has_config then limits.catch_up(q) end
   if is_sweep then consumer_groups.check(q, state.priorities) end
   if config.read(q).rebuilding then consumer_groups.rebuild(q, delivery.page_size(claim)) end
 
   local is_due = state.next_due and state.next_due <= q.now
-  if is_due then
-    backlog.expire_ready(q, attempt.expire)
-    claim.schedules = schedules.claim(q, ready.BYTES)
-    backlog.promote_due(q, function(task) promote(q, task) end, {
-      limit = function(name) limits.name_due(q, name) end,
-      hold_end = function(id) order.release(q, id) end,
-    })
-  end
-
+  if is_due then handle_due(q, claim) end
   local has_reclaimed = is_sweep and reclaim.run(q, claim, state)
   if is_due or has_reclaimed then return read_state(q, claim) end
   return state
@@ -167,8 +195,11 @@ end
 -- Returns the number of running tasks in some streams, without those that end in this call.
 local function count_running(q, priorities)
   local _, count = ready.count(q, priorities)
-  local ended = q.ended or NONE
-  for priority in string.gmatch(priorities, '%d+') do count = count - #(ended[q.root .. 'p' .. priority] or NONE) end
+  if not q.ended then return count end
+  for priority in ready.each(priorities) do
+    local ended_ids = q.ended[ready.key(q, priority)] or NONE
+    count = count - #ended_ids
+  end
   return count
 end
 
@@ -183,13 +214,15 @@ local function apply_queue_limits(q, claim, state)
   claim.slots = math.min(claim.slots, permitted)
 end
 
--- Starts a suspect, then other ready tasks.
+-- Starts a suspect, then other ready tasks. Notes in `claim` whether any are left.
 local function start_tasks(q, claim, state)
   local priorities, has_suspect_stream = suspects.split(state.priorities)
   if has_suspect_stream then
     local has_started_suspect
     claim.has_suspects, has_started_suspect = delivery.start_suspect(q, claim)
-    claim.has_suspect_for_others = claim.has_suspects and (has_started_suspect or #(claim.lost or NONE) > 0)
+    -- Other workers may not know of a suspect that this claim has just reclaimed, or that is next after its own.
+    local has_reclaimed = claim.lost and #claim.lost > 0
+    claim.has_suspect_for_others = claim.has_suspects and (has_started_suspect or has_reclaimed)
   end
 
   local is_drained = selection.start_ready(q, claim, priorities)
@@ -199,18 +232,22 @@ end
 -- Starts the tasks that the limits of the whole queue permit.
 local function start_within_queue_limits(q, claim, state)
   apply_queue_limits(q, claim, state)
-  local slots = claim.slots
+  local slots_before = claim.slots
   start_tasks(q, claim, state)
-  rate.count_starts(q, rate.QUEUE, config.read(q).rate, slots - claim.slots)
+  local started = slots_before - claim.slots
+  rate.count_starts(q, rate.QUEUE, config.read(q).rate, started)
 
   claim.is_at_limit = claim.is_capped_by_queue and claim.slots == 0
-  if claim.is_at_limit and (claim.has_more or claim.has_suspects or eligible.any(q)) then
-    -- The next start follows the end of a running task, which notifies a worker, or a due time.
-    limits.await_queue_rate(q)
+  if claim.is_at_limit then
+    local has_tasks_left = claim.has_more or claim.has_suspects or eligible.any(q)
+    if has_tasks_left then limits.await_queue_rate(q) end
+    -- The next start follows that due time, or the end of a running task, which notifies a worker.
     claim.has_more = false
   end
+
   local all = config.read(q)
-  if all.backfill or all.rescoring or all.rebuilding then claim.has_more = true end -- They continue with each claim.
+  local is_catching_up = all.backfill or all.rescoring or all.rebuilding
+  if is_catching_up then claim.has_more = true end -- Each claim continues that work.
 end
 
 -- Returns whether the worker waits for work after this claim.
@@ -218,8 +255,14 @@ local function is_idle(claim)
   return claim.slots > 0 or claim.is_capped_by_queue
 end
 
--- Tells the worker when to claim again for the next due time. One idle worker claims at that time, and the others
--- WATCH_GRACE later, in case the first one has died.
+-- Returns the due time in the value of `watch`, and the worker that watches it. Returns nil if the key is missing.
+local function parse_watch(text)
+  local time, worker = string.match(text or '', '^(%d+) (.*)$')
+  return tonumber(time), worker
+end
+
+-- Tells the worker when to claim again for the next due time. One idle worker, the *watcher*, claims at that time. The
+-- others claim WATCH_GRACE later, in case the watcher has died.
 local function watch_due_time(q, claim, state)
   local next_due = due.watch(q, state.next_due)
   if next_due == due.NEVER then
@@ -228,18 +271,42 @@ local function watch_due_time(q, claim, state)
   end
 
   claim.next_due = math.max(0, next_due - q.now)
-  local watched_time, watcher = string.match(state.watch or '', '^(%d+) (.*)$')
-  local is_watched = watched_time and tonumber(watched_time) <= next_due
+  local watched_time, watcher = parse_watch(state.watch)
   local is_watcher = watcher == claim.worker
+  local is_watched_by_other = not is_watcher and watched_time and watched_time <= next_due
 
   if not is_idle(claim) then
-    -- If there is an idle worker, it takes over.
+    -- A busy worker cannot watch, so it notifies an idle one to take over.
     if is_watcher then redis.call('DEL', q.root .. 'watch') end
-    if is_watcher or not is_watched then queue.notify(q) end
-  elseif is_watched and not is_watcher then
+    if not is_watched_by_other then queue.notify(q) end
+  elseif is_watched_by_other then
     claim.next_due = claim.next_due + WATCH_GRACE
-  elseif watched_time ~= tostring(next_due) then
+  elseif watched_time ~= next_due then
     redis.call('SET', q.root .. 'watch', next_due .. ' ' .. claim.worker, 'PX', claim.next_due + WATCH_GRACE)
+  end
+end
+
+-- Deletes the sizes of large payloads if no ready task is left. Called when the worker can start no further task.
+local function forget_sizes_if_empty(q, claim)
+  if claim.is_at_limit then return end
+  local has_parked_tasks = config.is_by_name(q) and ready.count(q, claim.streams) ~= 0
+  if not has_parked_tasks then redis.call('DEL', q.root .. 'large', q.root .. 'large_ids', q.root .. 'sizes') end
+end
+
+-- Updates the keys that wake workers, when this worker can start no further task.
+local function end_backlog(q, claim, state)
+  if state.has_backlog then redis.call('DEL', q.root .. 'backlog') end
+  if state.has_large_payloads then forget_sizes_if_empty(q, claim) end
+
+  local is_by_name = config.is_by_name(q)
+  -- Any ready tasks wait for a limit, so the last notification is not needed.
+  if claim.is_capped_by_queue or is_by_name then redis.call('DEL', q.root .. 'wake') end
+
+  -- Parked tasks that may start are left only if this worker has skipped their names.
+  local has_tasks_for_others = is_by_name and not claim.is_at_limit and eligible.any(q)
+  if has_tasks_for_others then
+    claim.status = 'others'
+    redis.call('ZADD', q.root .. 'others', 0, 'claim')
   end
 end
 
@@ -251,28 +318,30 @@ local function announce_backlog(q, claim, state)
     claim.status = 'more'
     if not state.has_backlog then redis.call('SET', q.root .. 'backlog', '1') end
   else
-    if state.has_backlog then redis.call('DEL', q.root .. 'backlog') end
-    local is_by_name = config.is_by_name(q)
-    local is_empty = state.large and not claim.is_at_limit and (not is_by_name or ready.count(q, claim.streams) == 0)
-    if is_empty then redis.call('DEL', q.root .. 'large', q.root .. 'large_ids', q.root .. 'sizes') end
-    -- The ready tasks wait for a limit, so the last notification is not needed.
-    if claim.is_capped_by_queue or is_by_name then redis.call('DEL', q.root .. 'wake') end
-    if is_by_name and not claim.is_at_limit and eligible.any(q) then
-      claim.status = 'others'
-      redis.call('ZADD', q.root .. 'others', 0, 'claim')
-    end
+    end_backlog(q, claim, state)
   end
   if claim.quota_left == 0 then claim.over_quota = selection.is_over_quota(q, claim) end
 end
 
--- Tells an idle worker to claim again when an overdue lease expires.
+-- Tells an idle worker to claim again when an overdue lease expires, but not before the next sweep.
 local function watch_leases(q, claim, state)
-  if not (state.expiry and is_idle(claim) and leases.should_watch(q)) then return end
-  local pause = q.now <= claim.reclaims_until and 0 or RECLAIM_PAUSE
-  claim.next_expiry = math.max(state.expiry - q.now, state.sweep - q.now, pause)
+  local has_overdue_lease = state.expiry
+  if not has_overdue_lease or not is_idle(claim) then return end
+  if not leases.should_watch(q) then return end
+
+  local may_reclaim = q.now <= claim.reclaims_until
+  local min_wait = may_reclaim and 0 or RECLAIM_PAUSE
+  claim.next_expiry = math.max(state.expiry - q.now, state.sweep - q.now, min_wait)
 end
 
--- Ends a claim that may start no task.
+-- Returns whether the queue has stored the limits of the worker's manifest, or the manifest has none.
+local function is_declared(q, claim)
+  if not claim.manifest then return true end
+  local manifests = config.read(q).manifests or NONE
+  return manifests[claim.manifest]
+end
+
+-- Returns the reply to a claim that may start no task. It still has the tasks that were redelivered.
 local function refuse(q, claim, status)
   claim.status = status
   if status == 'paused' then redis.call('DEL', q.root .. 'wake', q.root .. 'watch') end
@@ -280,37 +349,36 @@ local function refuse(q, claim, status)
   return reply(q, claim)
 end
 
--- Claims started workflows. This leaves limits, schedules and lost tasks to the other claims.
+-- Claims started workflows, and returns the reply. This leaves limits, schedules and lost tasks to the other claims.
 local function claim_resumptions(q, claim)
-  local _, streams = ready.split(claim.streams)
-  if claim.running then claim.has_more = not delivery.redeliver(q, claim, streams) end
+  if claim.running then claim.has_more = not delivery.redeliver(q, claim, ready.resumption_streams(claim.streams)) end
   resumptions.claim(q, claim, function() read_state(q, claim) end)
   if #claim.deliveries > 0 then queue.record_time(q) end -- Leases have begun, see ../clock_changes.lua.
   queue.close(q)
   return reply(q, claim)
 end
 
--- Releases the tasks that the worker owns but does not know of.
-local function release_unlisted(q, claim, is_for_resumptions)
-  local priorities, resumed = ready.split(claim.streams)
-  delivery.redeliver(q, claim, is_for_resumptions and resumed or priorities)
+-- Releases the tasks that the worker owns but does not know of, and returns the reply.
+local function release_unlisted(q, claim, state)
+  local priorities = state.priorities
+  if claim.is_for_resumptions then priorities = ready.resumption_streams(claim.streams) end
+  delivery.release_unlisted(q, claim, priorities)
   queue.close(q)
   return reply(q, claim)
 end
 
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1], ARGV[1])
+return protocol.positional_operation(function(q, ARGV)
   local claim = new_claim(ARGV)
   local state = read_state(q, claim)
-  if claim.releases then return release_unlisted(q, claim, ARGV[6] == 'resumptions') end
-  if ARGV[6] == 'resumptions' then return claim_resumptions(q, claim) end
+  if claim.releases then return release_unlisted(q, claim, state) end
+  if claim.is_for_resumptions then return claim_resumptions(q, claim) end
 
   if claim.running then claim.has_more = not delivery.redeliver(q, claim, state.priorities) end
   if config.read(q).paused then return refuse(q, claim, 'paused') end
-  if ARGV[7] ~= '' and not (config.read(q).manifests or NONE)[ARGV[7]] then return refuse(q, claim, 'undeclared') end
+  if not is_declared(q, claim) then return refuse(q, claim, 'undeclared') end
 
   state = promote_and_reclaim(q, claim, state)
-  q.has_new_tasks = false
+  q.has_new_tasks = false -- The selection sees all tasks that have become ready so far.
   if state.has_config then
     start_within_queue_limits(q, claim, state)
   else
@@ -325,4 +393,4 @@ return function(KEYS, ARGV)
 
   queue.close(q)
   return reply(q, claim)
-end
+end)

@@ -68,6 +68,7 @@ return protocol.operation(function(q, request, attachments)
   if request.limits then declared_limits.set(q, request.manifest, request.limits) end
 
   for i, one in ipairs(request.schedules or {}) do
+    q.schedule_name = one.name
     local outcome, is_new = 'outdated', false
     if try_declare('schedule ' .. one.name, one.spec) then
       outcome, is_new = declare_schedule(q, one.name, one.skips_overlaps, schedules.definition(one, attachments))
@@ -75,6 +76,7 @@ return protocol.operation(function(q, request, attachments)
     reply.outcomes[i] = outcome
     reply.has_created_schedule = reply.has_created_schedule or is_new
   end
+  q.schedule_name = false
   -- Schedules store future times, which ../clock_changes.lua corrects only if it notices that the clock was set back.
   if request.schedules and #request.schedules > 0 then queue.record_time(q) end
   queue.close(q)

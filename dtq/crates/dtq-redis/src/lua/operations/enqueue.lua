@@ -28,126 +28,155 @@
 local config = require('limits/config')
 local create = require('create')
 local limits = require('limits')
+local protocol = require('protocol')
 local queue = require('queue')
 local ready = require('ready')
 local tasks = require('tasks')
 
 local DEDUPLICATION_TTL = '600000'
 
--- Returns how many tasks the depth limit still permits, and the depth.
-local function free_depth(q, priorities, limit)
-  local depth = ready.depth(q, priorities)
-  return math.max(0, limit - depth), depth
+-- How many arguments precede the first run, and how many precede the payloads of each run.
+local ARGS_PER_CALL = 3
+local ARGS_PER_RUN = 5
+
+-- Returns the progress of a call that has stored no task yet. `priorities`: the streams of the queue.
+local function new_call(q, priorities)
+  local call = {
+    depth = 0, -- counted only if the queue has a depth limit
+    free_depth = math.huge, -- how many more tasks the depth limit permits
+    has_ready_task = false,
+    lines = {}, -- of the reply
+  }
+  local limit = config.read(q).max_depth
+  if limit then
+    call.depth = ready.depth(q, priorities)
+    call.free_depth = math.max(0, limit - call.depth)
+  end
+  return call
 end
 
--- Stores the tasks of a run one by one, and adds their lines to the reply.
+-- The general path: stores the tasks of a run one by one, and adds their lines to the reply.
 local function store_each(q, call, run, ARGV)
   for i = run.first, run.last do
-    local full = call.free_depth <= 0 and 'full ' .. call.depth .. ' ' .. config.read(q).max_depth
-    local options = tasks.decode(run.text)
-    local line, is_new, time = create.enqueue(q, run.priority, run.name, ARGV[i], options, run.text, run.how, full)
+    local refusal
+    if call.free_depth <= 0 then refusal = 'full ' .. call.depth .. ' ' .. config.read(q).max_depth end
+    local options = tasks.decode(run.options_json)
+    local line, is_new, due_time =
+      create.enqueue(q, run.priority, run.name, ARGV[i], options, run.options_json, run.how, refusal)
     if is_new then
       call.free_depth = call.free_depth - 1
       call.depth = call.depth + 1
-      if not time then call.is_ready = true end
+      if not due_time then call.has_ready_task = true end
     end
     call.lines[#call.lines + 1] = line
   end
 end
 
--- Returns whether the time in a new entry's name is correct. If the clock was set back, it is not, and the entry is
--- deleted so that `backlog.add_entry` can add it with the true time.
-local function check_time(q, run, entry)
-  if not ready.is_ahead(q, run.priority, entry) then return true end
+-- Deletes a new entry if the time in its name is in the future, as after the clock was set back. Returns whether it
+-- did. The general path then adds the task again, with the true time in its options.
+local function delete_if_ahead(q, run, entry)
+  if not ready.is_ahead(q, run.priority, entry) then return false end
   redis.call('XDEL', ready.locate(q, entry))
-  return false
+  return true
 end
 
+-- Adds the tasks of a run to the stream of their priority, and their ids to the reply. Returns false, and adds none, if
+-- the stream is ahead of the clock.
 local function add_unparked(q, call, run, ARGV, head)
   local id = ready.add(q, run.priority, head, ARGV[run.first])
-  if not check_time(q, run, id) then return false end
+  if delete_if_ahead(q, run, id) then return false end
   call.lines[#call.lines + 1] = id
   if run.last > run.first then ready.add_simple(q, run.priority, head, ARGV, run.first + 1, run.last, call.lines) end
   return true
 end
 
+-- Like `add_unparked`, but parks the tasks in their lane.
 local function add_parked(q, call, run, ARGV, head)
   for i = run.first, run.last do
     local entry, id = ready.add_parked(q, run.priority, head, ARGV[i])
-    if i == run.first and not check_time(q, run, entry) then return false end
+    if i == run.first and delete_if_ahead(q, run, entry) then return false end
     limits.park_entry(q, entry, run.name, run.group, run.priority)
     call.lines[#call.lines + 1] = id
   end
   return true
 end
 
--- The fast path: stores a run of simple tasks without decoding their options. Returns false if it has stored none.
+-- The fast path: stores a run of simple tasks without decoding their options. Returns false, and stores none, if the
+-- run needs the general path.
 local function store_simple(q, call, run, ARGV)
   local count = run.last - run.first + 1
-  local before = #call.lines
-  local is_parked = run.group or limits.parks(q, run.name)
   if run.how ~= 'simple' or count > call.free_depth then return false end
+
+  local first_line = #call.lines + 1
+  local is_parked = run.group or limits.parks(q, run.name)
   local add = is_parked and add_parked or add_unparked
-  if not add(q, call, run, ARGV, tasks.head(run.name, run.text)) then return false end
+  if not add(q, call, run, ARGV, tasks.head(run.name, run.options_json)) then return false end
 
   call.free_depth = call.free_depth - count
   call.depth = call.depth + count
-  call.is_ready = true
+  call.has_ready_task = true
   if count == 1 then
-    queue.event(q, 'queued', call.lines[before + 1], 1)
+    queue.event(q, 'queued', call.lines[first_line], 1)
   else
-    queue.add_events(q, 'queued', { unpack(call.lines, before + 1) })
+    queue.add_events(q, 'queued', { unpack(call.lines, first_line) })
   end
   return true
 end
 
--- Stores the tasks of the call. Returns the lines of the reply as one text, and whether a task is ready.
-local function store_all(q, ARGV, priorities)
-  -- `free_depth`: how many more tasks the depth limit permits.
-  local call = { free_depth = math.huge, depth = 0, is_ready = false, lines = {} }
-  local limit = config.read(q).max_depth
-  if limit then call.free_depth, call.depth = free_depth(q, priorities or '', limit) end
+-- Splits the `how` of a run. Returns `simple` or the JSON, the group of simple tasks, and whether the name is limited.
+local function parse_how(text)
+  local after_limited = string.match(text, '^limited (.*)$')
+  local how = after_limited or text
+  local group = string.match(how, '^simple (.*)$')
+  if group then how = 'simple' end
+  return how, group, after_limited ~= nil
+end
 
-  -- All runs reuse this table. `first` and `last` are the positions of a run's payloads in ARGV. The first run follows
-  -- ARGV[3].
-  local run = { priority = '', name = '', text = '', how = '', group = false, first = 0, last = 3 }
-  while ARGV[run.last + 1] do
-    local at = run.last + 1
-    run.priority = ARGV[at]
-    run.name = ARGV[at + 1]
-    run.text = ARGV[at + 2]
-    run.how = ARGV[at + 3]
-    run.first = at + 5
-    run.last = at + 4 + ARGV[at + 4]
-    local limited = run.how ~= 'simple' and string.match(run.how, '^limited (.*)$')
-    if limited then
-      run.how = limited
-      limits.expect(q, run.name)
-    end
-    run.group = run.how ~= 'simple' and string.match(run.how, '^simple (.*)$')
-    if run.group then run.how = 'simple' end
+-- Stores each run of a call. `run.first` and `run.last` are the positions of its payloads in ARGV.
+local function store_runs(q, call, ARGV)
+  -- All runs reuse this table.
+  local run = { priority = '', name = '', options_json = '', how = '', group = false, first = 0, last = 0 }
+  local at = ARGS_PER_CALL + 1
+  while ARGV[at] do
+    local priority, name, options_json, how, count = ARGV[at], ARGV[at + 1], ARGV[at + 2], ARGV[at + 3], ARGV[at + 4]
+    q.task_name = name
+    local group, is_limited
+    if how ~= 'simple' then how, group, is_limited = parse_how(how) end
+    if is_limited then limits.expect(q, name) end
+
+    run.priority, run.name, run.options_json, run.how, run.group = priority, name, options_json, how, group or false
+    run.first = at + ARGS_PER_RUN
+    run.last = run.first + count - 1
     if not store_simple(q, call, run, ARGV) then store_each(q, call, run, ARGV) end
+    at = run.last + 1
   end
-  return table.concat(call.lines, '\n'), call.is_ready
+  q.task_name = false
 end
 
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1], ARGV[1])
-  local sent_key = q.root .. 'sent:' .. ARGV[2]
-  local number_line = ARGV[3] .. '\n'
-  local sent, limits_text, backlog, priorities =
+return protocol.positional_operation(function(q, ARGV)
+  local sender, call_number = ARGV[2], ARGV[3]
+  local sent_key = q.root .. 'sent:' .. sender
+  local last_call, limits_text, has_backlog, priorities =
     unpack(redis.call('MGET', sent_key, q.root .. 'limits', q.root .. 'backlog', q.root .. 'priorities'))
-  local first_line = priorities and '\n' or 'new\n'
-  if sent and string.sub(sent, 1, #number_line) == number_line then
+  local is_new_queue = not priorities
+  local first_line = is_new_queue and 'new\n' or '\n'
+
+  local number_line = call_number .. '\n'
+  local is_repeated = last_call and string.sub(last_call, 1, #number_line) == number_line
+  if is_repeated then
     redis.call('PEXPIRE', sent_key, DEDUPLICATION_TTL) -- A repeated call must write, see ../protocol.lua.
-    return first_line .. string.sub(sent, #number_line + 1)
+    return first_line .. string.sub(last_call, #number_line + 1)
   end
 
-  local all = config.load(q, limits_text)
-  local lines, is_ready = store_all(q, ARGV, priorities)
+  local is_paused = config.load(q, limits_text).paused
+  local call = new_call(q, priorities or '')
+  store_runs(q, call, ARGV)
+  local lines = table.concat(call.lines, '\n')
   redis.call('SET', sent_key, number_line .. lines, 'PX', DEDUPLICATION_TTL)
-  if is_ready and not backlog and not all.paused then queue.notify(q) end
+
+  if call.has_ready_task and not has_backlog and not is_paused then queue.notify(q) end
+  local is_notification_untaken = queue.close(q)
   -- One notification is enough until a worker takes it.
-  if queue.close(q) then redis.call('SET', q.root .. 'backlog', '1') end
+  if is_notification_untaken then redis.call('SET', q.root .. 'backlog', '1') end
   return first_line .. lines
-end
+end)

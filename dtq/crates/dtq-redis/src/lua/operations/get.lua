@@ -25,6 +25,7 @@ local function read_lease(q, entry)
 end
 
 return protocol.operation(function(q, request)
+  q.task_id = request.id
   local task = tasks.find(q, request.id)
   -- Unless it is a dead letter, the status of a damaged finished record is unknown: `failed` is a placeholder.
   if not task or (task.defect and task.status == 'failed') then return { exists = task ~= nil } end

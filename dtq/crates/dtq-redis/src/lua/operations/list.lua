@@ -79,7 +79,7 @@ local function read_stream(q, listing, priority, from)
   end
   local each = listing.status == 'running' and each_running or each_entry
   local entries = {}
-  local is_complete = each(q.root .. 'p' .. priority, low, high, listing.is_newest, function(id, fields)
+  local is_complete = each(ready.key(q, priority), low, high, listing.is_newest, function(id, fields)
     if #entries > listing.budget then return nil end
     local time, number = string.match(id, '^(%d+)%-(%d+)$')
     entries[#entries + 1] = {

@@ -20,6 +20,7 @@ return protocol.operation(function(q, request)
 
   local replies = {}
   for i, one in ipairs(request.attempts) do
+    q.task_id = one.lease.id
     local task = found[i] and leases.is_owned(q, one.lease) and tasks.open(entries[i], found[i])
     if task then tasks.attach(task, records[i]) end
     local is_refused = not task or task.record.cancel or tasks.is_expired(q, task) or limits.is_stopped(q, task)

@@ -12,8 +12,8 @@ local rate = require('limits/rate')
 local ready = require('ready')
 
 local function has_entries(q, priorities)
-  for priority in string.gmatch(priorities, '%d+') do
-    if redis.call('XLEN', q.root .. 'p' .. priority) > 0 then return true end
+  for priority in ready.each(priorities) do
+    if redis.call('XLEN', ready.key(q, priority)) > 0 then return true end
   end
   return false
 end
@@ -37,7 +37,7 @@ local function for_tasks(q, skipped)
 
   next_due = tonumber(next_due or due.NEVER)
   if not streams or not has_entries(q, streams) then return next_due end
-  local priorities = ready.split(streams)
+  local priorities = ready.task_streams(streams)
   local is_sweep_due = not sweep or tonumber(sweep) <= q.now
   if is_sweep_due and select(2, ready.count(q, streams)) > 0 then return q.now end -- A running task may be lost.
   return math.min(next_due, next_start(q, priorities, skipped))
@@ -45,9 +45,9 @@ end
 
 -- Returns when a claim of resumptions has work.
 local function for_resumptions(q)
-  local _, streams = ready.split(redis.call('GET', q.root .. 'priorities') or '')
+  local streams = ready.resumption_streams(redis.call('GET', q.root .. 'priorities') or '')
   if has_entries(q, streams) and ready.has_unread(q, streams) then return q.now end
-  return tonumber(redis.call('ZRANGE', q.root .. 'timers', '0', '0', 'WITHSCORES')[2] or due.NEVER)
+  return queue.first_score(q.root .. 'timers') or due.NEVER
 end
 
 return protocol.operation(function(q, request)
@@ -55,6 +55,7 @@ return protocol.operation(function(q, request)
   local skipped = queue.set_of(request.skipped)
   local waits = {}
   for i, root in ipairs(request.roots) do
+    q.root = root -- An error names this queue.
     local time = next_work({ root = root, now = q.now }, skipped)
     waits[i] = time < due.NEVER and math.max(0, time - q.now)
   end

@@ -27,7 +27,7 @@ local function resume_queue(q)
   config.write(q)
   limits.catch_up(q)
   queue.notify(q)
-  if redis.call('EXISTS', q.root .. 'timers', q.root .. 'p' .. ready.RESUMED) > 0 then queue.notify_resumptions(q) end
+  if redis.call('EXISTS', q.root .. 'timers', ready.key(q, ready.RESUMED)) > 0 then queue.notify_resumptions(q) end
   return true
 end
 

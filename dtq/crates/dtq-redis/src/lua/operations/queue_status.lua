@@ -19,7 +19,7 @@ end
 
 -- Returns the first entry of a stream that is not running.
 local function first_ready(q, priority)
-  local stream = q.root .. 'p' .. priority
+  local stream = ready.key(q, priority)
   local group = ready.group(stream)
   if not group then return first_between(stream, '-', '+') end
   if redis.call('XLEN', stream) == group.pending then return nil end
@@ -38,7 +38,7 @@ end
 
 local function oldest_ready(q, priorities)
   local oldest
-  for priority in string.gmatch(priorities, '%d+') do
+  for priority in ready.each(priorities) do
     local first = first_ready(q, priority)
     if first then
       oldest = math.min(oldest or math.huge, tasks.ready_since(tasks.open(priority .. '-' .. first[1], first[2])))

@@ -32,6 +32,7 @@ end
 -- because an error in a later row does not undo it.
 local function relay(call, row, attachments)
   local task = row.task
+  call.task_name = task.name
   -- Closing the row's own `q` writes its buffered changes before its receipt, as `queue.flush` would. `call` buffers
   -- nothing, so it is never closed.
   local q = queue.open(call.root, call.max_events)
@@ -41,6 +42,7 @@ local function relay(call, row, attachments)
   if is_new and not due_time then queue.notify(q) end
   queue.close(q)
   redis.call('ZADD', call.root .. 'receipts', call.now_text, row.token)
+  call.task_name = false
   return line
 end
 

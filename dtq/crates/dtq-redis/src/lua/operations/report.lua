@@ -10,6 +10,7 @@ local tasks = require('tasks')
 return protocol.operation(function(q, request, attachments)
   local replies = {}
   for i, report in ipairs(request.attempts) do
+    q.task_id = report.lease.id
     replies[i] = leases.is_owned(q, report.lease) or false
     if replies[i] then
       local task = { id = report.lease.id, entry = report.lease.entry, record = {} }

@@ -1,6 +1,6 @@
 -- run_schedules.lua: enqueues the tasks of due runs, and stores the times of the next ones. See `ScheduleRun`.
--- Request  runs, each with name, revision, from, next, latest, missed, count (of tasks), task, payload (attached),
---          and audit (if a person asked for the run)
+-- Request  runs, each with name, revision, from, next, latest, missed, count (of tasks), task and payload (attached)
+--          unless the count is 0, and audit if a person asked for the run
 -- Reply    outcomes: for each run `applied` with the ids of its tasks, `skipped` (the last task is unfinished), or
 --          `stale`
 
@@ -16,10 +16,10 @@ local ready = require('ready')
 local schedules = require('schedules')
 local tasks = require('tasks')
 
--- Replaces a retrying run with a new one, and returns its id. The new run continues the attempt numbers, so that the
--- backoff keeps growing during an outage.
-local function replace(q, retrying, call, payload)
-  local task = create.reserve(q, tostring(call.priority), call.name, payload, tasks.decode(call.options))
+-- Enqueues the task of a new run in place of one that is retrying, and returns its id. The new task continues the
+-- attempt numbers, so that the backoff keeps growing during an outage.
+local function replace(q, retrying, new_task, payload)
+  local task = create.reserve(q, tostring(new_task.priority), new_task.name, payload, tasks.decode(new_task.options))
   task.attempt = retrying.attempt + 1
   tasks.allow_attempts(task, retrying.attempt, 1)
   backlog.make_ready(q, task, tasks.ready_stream(task))
@@ -31,57 +31,90 @@ local function replace(q, retrying, call, payload)
   return task.id
 end
 
--- Enqueues a task `count` times, and returns the ids. `retrying`: the run that the first one supersedes, if any.
-local function enqueue(q, schedule, task, payload, count, retrying)
-  local ids = {}
-  if retrying then ids[1] = replace(q, retrying, task, payload) end
-  local text = task.options ~= '' and task.options or nil
-  for i = #ids + 1, count do
-    ids[i] = ready.first_id(
-      backlog.add_entry(q, tostring(task.priority), task.name, payload, tasks.decode(task.options), text))
-    queue.event(q, 'queued', ids[i], 1)
-  end
-  schedule.last_task = ids[count]
-  schedule.runs = schedule.runs + count
-  if not config.read(q).paused then queue.notify(q) end
-  for i, id in ipairs(ids) do ids[i] = queue.full_id(q, id) end
-  return ids
+-- Enqueues the task of a run, and returns its id.
+local function add(q, new_task, payload)
+  local options = tasks.decode(new_task.options)
+  local entry = backlog.add_entry(q, tostring(new_task.priority), new_task.name, payload, options, new_task.options)
+  local id = ready.first_id(entry)
+  queue.event(q, 'queued', id, 1)
+  return id
 end
 
+-- Enqueues the tasks of a request, counts them in the schedule, and returns their full ids. `superseded`: the retrying
+-- task that the first one replaces, or nil.
+local function enqueue(q, schedule, request, payload, superseded)
+  local ids = {}
+  if superseded then ids[1] = replace(q, superseded, request.task, payload) end
+  while #ids < request.count do ids[#ids + 1] = add(q, request.task, payload) end
+  schedule.last_task = ids[request.count]
+  schedule.runs = schedule.runs + request.count
+  if not config.read(q).paused then queue.notify(q) end
+
+  local full_ids = {}
+  for i, id in ipairs(ids) do full_ids[i] = queue.full_id(q, id) end
+  return full_ids
+end
+
+local function is_manual(request) return request.audit ~= nil end
+
+-- Returns whether a request must change nothing: its schedule was changed or run since the worker read it, or may not
+-- run now.
+local function is_stale(q, schedule, request)
+  if schedule.revision ~= request.revision or schedule.next ~= request.from then return true end
+  if is_manual(request) then return false end
+  return config.read(q).paused or schedule.paused or schedule.undeclared
+end
+
+-- Returns whether a limit keeps the previous task of a schedule from starting. A task from before the last change of
+-- the schedule does not count.
+local function is_throttled(q, schedule, previous)
+  local is_since_last_change = tasks.enqueued_at(previous) >= schedule.since
+  return previous.status == 'queued' and is_since_last_change and limits.is_blocked(q, previous)
+end
+
+-- Decides what a run does while the previous task of its schedule is unfinished. Returns `supersede`, `skip` or
+-- `overlap`.
+local function resolve_overlap(q, schedule, request, previous)
+  -- A task has the `schedule` option only if later runs supersede its retries.
+  local is_replaceable = schedules.yields_to_later_runs(previous) and tasks.decode(request.task.options).schedule
+  if is_replaceable and previous.status == 'retrying' then return 'supersede' end
+
+  local would_pile_up = is_replaceable and is_throttled(q, schedule, previous)
+  if is_manual(request) then return 'overlap' end
+  if schedule.skips_overlaps or would_pile_up then return 'skip' end
+  return 'overlap'
+end
+
+-- Enqueues or skips the tasks of a request, and returns its reply. The caller writes the schedule.
+local function enqueue_or_skip(q, schedule, request, payload)
+  if not request.task then return { outcome = 'applied' } end -- The worker has only computed the next run.
+  local previous = schedule.last_task and tasks.find_unfinished(q, schedule.last_task)
+  local decision = previous and resolve_overlap(q, schedule, request, previous)
+  if decision == 'skip' then return { outcome = 'skipped' } end
+
+  local superseded
+  if decision == 'supersede' then superseded = previous end
+  return { outcome = 'applied', ids = enqueue(q, schedule, request, payload, superseded) }
+end
+
+-- Applies the request for one schedule, and returns its reply. A manual run leaves the next run as it is.
 local function run(q, request, attachments)
   local name = request.name
-  local is_manual = request.audit ~= nil
   local schedule = schedules.read(q, name)
-  if not schedule or schedule.revision ~= request.revision or schedule.next ~= request.from then
-    return { outcome = 'stale' }
-  end
-  if not is_manual and (config.read(q).paused or schedule.paused or schedule.undeclared) then
-    return { outcome = 'stale' }
-  end
+  if not schedule or is_stale(q, schedule, request) then return { outcome = 'stale' } end
 
+  local reply = enqueue_or_skip(q, schedule, request, attachments[request.payload])
   schedule.skipped = schedule.skipped + request.missed
-  local reply = { outcome = 'applied' }
-  local task = request.task
-  local previous = task and schedule.last_task and tasks.find_unfinished(q, schedule.last_task)
-  local is_replaceable = previous and schedules.yields_to_later_runs(previous) and tasks.decode(task.options).schedule
-  local supersedes = is_replaceable and previous.status == 'retrying'
-  -- While a limit stops the previous run from starting, further runs would only queue up behind it.
-  local would_pile_up = is_replaceable and previous.status == 'queued' and tasks.enqueued_at(previous) >= schedule.since
-    and limits.is_blocked(q, previous)
-  if previous and not supersedes and not is_manual and (schedule.skips_overlaps or would_pile_up) then
-    reply.outcome = 'skipped'
+  if reply.outcome == 'skipped' then
     schedule.skipped = schedule.skipped + 1
-  else
-    if task then
-      reply.ids = enqueue(q, schedule, task, attachments[request.payload], request.count, supersedes and previous)
-    end
-    schedule.last = request.latest or schedule.last
+  elseif request.latest then
+    schedule.last = request.latest
   end
 
-  if is_manual then
+  if is_manual(request) then
     queue.audit(q, request.audit, request.count)
   else
-    schedule.next = request.next
+    schedule.next = request.next -- This is nil if the schedule has no further run.
     due.set_schedule(q, name, schedule.next)
   end
   schedules.write(q, name, schedule)
@@ -91,6 +124,7 @@ end
 return protocol.operation(function(q, request, attachments)
   local outcomes = {}
   for i, one in ipairs(request.runs) do
+    q.schedule_name = one.name
     outcomes[i] = run(q, one, attachments)
     queue.flush(q) -- Redis does not roll this run back if a later one fails.
   end

@@ -7,6 +7,7 @@ local protocol = require('protocol')
 local queue = require('queue')
 local schedules = require('schedules')
 
+-- Returns the names of one page: the given one, those that are due first, or those that follow a name alphabetically.
 local function select_names(q, request)
   if request.select == 'named' then return { request.name } end
   if request.select == 'soonest' then return due.schedules(q, '+inf', schedules.PER_PAGE) end
@@ -17,8 +18,9 @@ end
 return protocol.operation(function(q, request)
   local names = select_names(q, request)
   for _, name in ipairs(names) do
-    local schedule, text = schedules.read(q, name)
-    if text then protocol.attach(q, schedules.describe(q, name, schedule)) end
+    local schedule, is_damaged = schedules.read(q, name)
+    if schedule or is_damaged then protocol.attach(q, schedules.describe(q, name, schedule)) end
   end
-  return { now = q.now, last = names[schedules.PER_PAGE] }
+  local last_of_full_page = names[schedules.PER_PAGE]
+  return { now = q.now, last = last_of_full_page }
 end)

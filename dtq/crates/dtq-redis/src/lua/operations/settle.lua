@@ -21,16 +21,21 @@
 
 local attempt = require('attempt')
 local leases = require('leases')
+local protocol = require('protocol')
 local queue = require('queue')
 local ready = require('ready')
 local successes = require('successes')
 local tasks = require('tasks')
 
+-- How many arguments precede the first attempt, how many each attempt has, and how many precede the lists of a run.
+local ARGS_PER_CALL = 2
 local ARGS_PER_ATTEMPT = 10
+local ARGS_PER_RUN = 6
 
--- The usual statuses of a task after each outcome, and by how much its attempt number has then grown. A matching `from`
--- shows that the attempt was settled, but not with which outcome. Once the task has moved on, a repeated call gets
--- `stale`, which only adds an event.
+-- Stands for a position in the reply, before the name of a peer.
+local PEER = 0
+
+-- The usual statuses of a task after each outcome, and by how much its attempt number has then grown.
 local LEADS_TO = {
   succeeded = { succeeded = 0 },
   retry = { retrying = 0, queued = 1, running = 1 },
@@ -43,62 +48,82 @@ local LEADS_TO = {
   dropped = { cancelled = 0 },
 }
 
--- Returns the reply for an attempt that has already ended: nil if an earlier copy of this call ended it.
-local function ended_before(q, settlement)
-  local outcome = settlement.outcome
-  local task = tasks.find(q, settlement.id)
+-- Returns whether a settlement of this attempt has led to the task's current status. The record does not say with
+-- which outcome.
+local function is_last_settled(task, settlement)
   -- After a successful first attempt, `from` is the task's id, which differs from the name of a parked entry.
-  if task and task.record.from and ready.first_id(task.record.from) == ready.first_id(settlement.entry) then
-    local added = LEADS_TO[outcome][task.status]
-    if added and (outcome == 'suspend' or added == task.attempt - settlement.number) then return nil end
-    if task.record.cancel and task.status == 'cancelled' and outcome ~= 'succeeded' then return 'cancelled' end
+  return task.record.from and ready.first_id(task.record.from) == ready.first_id(settlement.entry)
+end
+
+-- Returns whether a task has a status and an attempt number that the outcome of a settlement leads to.
+local function matches_outcome(task, settlement)
+  local added_attempts = LEADS_TO[settlement.outcome][task.status]
+  if not added_attempts then return false end
+  return settlement.outcome == 'suspend' or task.attempt == settlement.number + added_attempts
+end
+
+-- Returns the reply for an attempt whose lease is not current. If an earlier copy of this call has ended it, that is
+-- nil (as requested) or `cancelled`. Otherwise, or once the task has moved on, it is `stale`.
+local function ended_before(q, settlement)
+  local task = tasks.find(q, settlement.id)
+  if not task then return 'stale' end
+  if is_last_settled(task, settlement) then
+    if matches_outcome(task, settlement) then return nil end
+    local was_cancelled_on_request = task.status == 'cancelled' and task.record.cancel
+    if was_cancelled_on_request and settlement.outcome ~= 'succeeded' then return 'cancelled' end
   end
-  if task then queue.event(q, 'duplicate_absorbed', settlement.id, settlement.number) end
+  queue.event(q, 'duplicate_absorbed', settlement.id, settlement.number)
   return 'stale'
 end
 
--- Ends an attempt whose lease is current. Returns the status of its task if a cancellation request, a defect or a
--- successor may have changed it.
+-- Returns whether the store may give a task another status than the worker expects after an outcome.
+local function may_overrule(task, outcome)
+  if outcome == 'succeeded' then return false end
+  local may_be_revived = outcome == 'dropped'
+  local may_be_superseded = task.options.merges or task.options.schedule
+  return task.record.cancel or task.defect or may_be_revived or may_be_superseded
+end
+
+-- Ends an attempt whose lease is current. Returns the new status of its task, or nil if the worker already knows it.
 local function close(q, settlement, fields, record)
   local task = tasks.open(settlement.entry, fields)
   tasks.attach(task, record)
   task.started = settlement.started
   task.worker = settlement.worker
-  -- The producer may not have known that the task is a workflow. 0 means unlimited attempts.
+  -- The producer may not have known that the task is a workflow.
   if settlement.is_workflow then
     task.options.workflow = true
-    task.options.max_attempts = 0
+    tasks.set_max_attempts(task, math.huge)
   end
-  local may_be_superseded = task.options.merges or task.options.schedule
-  -- In these cases the store may give the task another status than the worker asked for.
-  local may_differ = (task.record.cancel or task.defect or may_be_superseded) and settlement.outcome ~= 'succeeded'
+
+  local may_differ = may_overrule(task, settlement.outcome)
   local status = attempt.close(q, task, settlement.outcome, settlement.delay, settlement.kind, settlement.text)
-  if may_differ or settlement.outcome == 'dropped' then return status end
-  -- The worker expects `failed`.
-  if status == 'dead_lettered' and task.options.dead_letter == false then return status end
+  local is_unexpected_dead_letter = status == 'dead_lettered' and task.options.dead_letter == false
+  if may_differ or is_unexpected_dead_letter then return status end
   return nil
 end
 
--- Sets `is_owned` of each settlement. The first `sorted` settlements are ordered by entry, so consecutive ones with the
--- same stream and worker are checked together.
-local function check_owners(q, settlements, sorted)
+-- Sets `is_owned` of each settlement. The first `sorted_count` settlements are ordered by entry, so consecutive ones
+-- with the same stream and worker are checked together. The others are checked one by one.
+local function check_owners(q, settlements, sorted_count)
   local first = 1
   while settlements[first] do
     local worker = settlements[first].worker
     local stream, id = ready.locate(q, settlements[first].entry)
     local ids = { id }
-    for i = first + 1, sorted do
+    for i = first + 1, sorted_count do
       local next_stream, next_id = ready.locate(q, settlements[i].entry)
       if next_stream ~= stream or settlements[i].worker ~= worker then break end
       ids[#ids + 1] = next_id
     end
-    local not_owned = leases.not_owned(stream, ids, worker)
-    for i = 1, #ids do settlements[first + i - 1].is_owned = not not_owned[i] end
+
+    local is_lost = leases.not_owned(stream, ids, worker)
+    for i = 1, #ids do settlements[first + i - 1].is_owned = not is_lost[i] end
     first = first + #ids
   end
 end
 
--- The general path: settles a list of attempts, and adds the exceptions to the reply.
+-- The general path: settles a list of attempts, and adds those that may not have ended as requested to the reply.
 local function settle_all(q, settlements, reply)
   local entries = {}
   local ids = {}
@@ -106,14 +131,15 @@ local function settle_all(q, settlements, reply)
     entries[i] = settlement.entry
     ids[i] = settlement.id
   end
-  local found = ready.read_many(q, entries)
+  local entry_fields = ready.read_many(q, entries)
   local records = tasks.records(q, ids)
 
   for i, settlement in ipairs(settlements) do
-    local is_current = found[i] and settlement.is_owned
+    q.task_id = settlement.id
+    local is_current = entry_fields[i] and settlement.is_owned
     local status
     if is_current then
-      status = close(q, settlement, found[i], records[i])
+      status = close(q, settlement, entry_fields[i], records[i])
     else
       status = ended_before(q, settlement)
     end
@@ -122,16 +148,17 @@ local function settle_all(q, settlements, reply)
       reply[#reply + 1] = status
     end
   end
+  q.task_id = false
 end
 
--- Returns the attempts for the general path, and the index of the next argument.
-local function read_settlements(ARGV)
+-- Returns the first `count` attempts, which take the general path, and the index of the next argument.
+local function read_settlements(ARGV, count)
   local settlements = {}
-  local at = 3
-  for position = 1, tonumber(ARGV[2]) do
+  local at = ARGS_PER_CALL + 1
+  for position = 1, count do
     local entry, id, number, started, worker, outcome, delay, kind, text, workflow =
       unpack(ARGV, at, at + ARGS_PER_ATTEMPT - 1)
-    if outcome == 'succeeded' and kind ~= 'result' then text = nil end
+    if outcome == 'succeeded' and kind ~= 'result' then text = nil end -- The task has no result.
     settlements[position] = {
       position = position, entry = entry, id = id, number = tonumber(number),
       started = tonumber(started), worker = worker,
@@ -143,42 +170,41 @@ local function read_settlements(ARGV)
   return settlements, at
 end
 
+-- Returns a list of `count` arguments, and the index of the next argument.
+local function read_list(ARGV, at, count)
+  return { unpack(ARGV, at, at + count - 1) }, at + count
+end
+
 -- Returns the run of successes that starts at an argument, and the index of the next argument.
 local function read_run(ARGV, at)
-  local worker, priority, number, retention, has_keys, count = unpack(ARGV, at, at + 5)
+  local worker, priority, number, retention, keys, count = unpack(ARGV, at, at + ARGS_PER_RUN - 1)
   count = tonumber(count)
-  at = at + 6
   local run = {
     worker = worker, priority = priority, attempt = tonumber(number) or 1, has_first_entries = number == '',
-    retention = tonumber(retention), has_keys = has_keys == 'keys',
-    stream_ids = { unpack(ARGV, at, at + count - 1) },
-    records = { unpack(ARGV, at + count, at + 2 * count - 1) }, ids = false,
+    retention = tonumber(retention), has_keys = keys == 'keys',
+    stream_ids = false, records = false, ids = false,
   }
-  at = at + 2 * count
-  if not run.has_first_entries then
-    run.ids = { unpack(ARGV, at, at + count - 1) }
-    return run, at + count
+  run.stream_ids, at = read_list(ARGV, at + ARGS_PER_RUN, count)
+  run.records, at = read_list(ARGV, at, count)
+  if run.has_first_entries then
+    run.ids = ready.first_ids(priority, run.stream_ids)
+  else
+    run.ids, at = read_list(ARGV, at, count)
   end
-
-  local ids = { unpack(run.stream_ids) }
-  local prefix = (ready.UNPARKED[priority] or priority) .. '-'
-  for i = 1, count do ids[i] = prefix .. ids[i] end
-  run.ids = ids
   return run, at
 end
 
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1], ARGV[1])
-  local settlements, at = read_settlements(ARGV)
-
-  local preceding = #settlements
-  local function fall_back(position, entry, task)
+-- The fast path: settles the runs of successes from an argument on. Appends the attempts that need the general path
+-- to `settlements`.
+local function settle_runs(q, ARGV, at, settlements)
+  local preceding = #settlements -- how many attempts of the request precede the current run
+  local function fall_back(position_in_run, entry, task)
     settlements[#settlements + 1] = {
-      position = preceding + position, entry = entry, id = task.id, number = task.attempt,
-      started = task.record.started,
-      worker = task.record.worker, outcome = 'succeeded', text = task.result,
+      position = preceding + position_in_run, entry = entry, id = task.id, number = task.attempt,
+      started = task.record.started, worker = task.record.worker, outcome = 'succeeded', text = task.result,
     }
   end
+
   while ARGV[at] do
     local run
     run, at = read_run(ARGV, at)
@@ -186,14 +212,21 @@ return function(KEYS, ARGV)
     successes.settle(q, run, fall_back)
     preceding = preceding + count
   end
+end
+
+return protocol.positional_operation(function(q, ARGV)
+  local general_count = tonumber(ARGV[2])
+  local settlements, at = read_settlements(ARGV, general_count)
+  settle_runs(q, ARGV, at, settlements)
 
   local reply = {}
-  check_owners(q, settlements, tonumber(ARGV[2]))
+  check_owners(q, settlements, general_count)
   if #settlements > 0 then settle_all(q, settlements, reply) end
   for peer in pairs(q.peers or {}) do
-    reply[#reply + 1] = 0
+    reply[#reply + 1] = PEER
     reply[#reply + 1] = peer
   end
   queue.close(q)
-  return #reply > 0 and reply or false
-end
+  if #reply == 0 then return false end -- The server sends this as nil.
+  return reply
+end)
