@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{HistoryCursor, SignalRequest};
+use dtq::store::{HistoryCursor, Settlement, SignalRequest, Transition};
 use dtq::{Client, PostgresOptions};
 use dtq_tests::workflow_requests::json;
 use dtq_tests::{Fault, Forgotten, ProgramFixture, Proxy, SqlSession, TIMEOUT, World, drains, eventually, task};
@@ -109,6 +109,25 @@ async fn exhausted_connections() {
     // A worker makes do with fewer connections than it would like.
     admin.run("ALTER USER jobs CONNECTION LIMIT 1");
     assert_eq!(handle.result(TIMEOUT).await.unwrap(), 7);
+}
+
+#[tokio::test]
+async fn an_error_inside_the_database_names_its_operation_queue_and_task() {
+    let (server, admin) = own_server(&[]);
+    let w = World::postgres().await.through(&url_of(&server, "jobs"), PostgresOptions::default());
+    let delivery = w.running(task("charge")).await;
+    let id = delivery.lease.task_id.clone();
+    admin.run("ALTER TABLE dtq.tasks ADD CONSTRAINT broken CHECK (false) NOT VALID");
+
+    let tasks = vec![task("refund").payload(r#"{"card":"secret"}"#).build(), task("notify").build()];
+    let error = w.store().enqueue(tasks).await.unwrap_err().to_string();
+    assert!(error.starts_with("enqueue: ") && !error.contains("secret"), "{error}");
+    assert_has(error, "\"broken\" (queue default, task refund and 1 more, in insert_tasks line ");
+
+    let settlement = Settlement { delivery, transition: Transition::Release };
+    let error = w.store().settle(vec![settlement]).await.unwrap_err().to_string();
+    assert!(error.starts_with("settle: "), "{error}");
+    assert_has(error, &format!("(queue default, task {id}, in save line "));
 }
 
 #[tokio::test]

@@ -189,7 +189,7 @@ async fn a_cancellation_of_a_locked_task_neither_stops_the_queue_nor_reaches_its
     let client = Client::connect(&server.url())?;
     eventually("another task starts", async || client.store().claim(claim_in("default")).await.ok()?.deliveries.pop())
         .await;
-    assert_has(server.log(), "sets work of queue default aside");
+    assert_has(server.log(), "sets work of queue default aside, which `doctor` shows: it could not cancel ");
     blocker.run("COMMIT; UPDATE dtq.failed_chores SET retry_at = now()");
     drains("requests", async || {
         patient.store().claim(claim_request(1)).await.unwrap();

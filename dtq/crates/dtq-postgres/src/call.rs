@@ -23,7 +23,7 @@ use crate::connection::errors;
 use crate::connection::pool::{Borrowed, Urgency};
 use crate::connection::session::Session;
 use crate::json::{self, bigint, millis};
-use crate::{PostgresStore, schema};
+use crate::{PostgresStore, schema, subject};
 
 type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
 
@@ -200,20 +200,33 @@ impl Call {
             }
             Some(Err(error)) if errors::is_in_doubt(&error) => {
                 pool.discard(connection);
-                Err(StoreError::unreachable(operation, store.clone(), errors::detail(&error), true))
+                Err(StoreError::unreachable(operation, store.clone(), self.describe(&error), true))
             }
             Some(Err(error)) => {
                 if error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION) {
                     // After a failover, only a new connection finds the primary.
                     pool.discard_all(connection);
                 }
-                Err(errors::convert(&error, operation, store))
+                Err(errors::convert_with_detail(&error, self.describe(&error), operation, store))
             }
             None => {
                 pool.discard(connection).abandon(target);
                 Err(StoreError::timeout(operation, store.clone(), self.longest_silence()))
             }
         }
+    }
+
+    /// Describes an error. If the server has raised it, that includes what the call concerned, and where it failed.
+    fn describe(&self, error: &Error) -> String {
+        let detail = errors::detail(error);
+        if error.as_db_error().is_none() {
+            return detail;
+        }
+        let request = json::decode(&self.request).unwrap_or_default();
+        let queue = self.queue.as_ref().map(|queue| format!("queue {queue}"));
+        let function = errors::function(error).map(|function| format!("in {function}"));
+        let context = Vec::from_iter([queue, subject::tasks_of(&request), function].into_iter().flatten());
+        if context.is_empty() { detail } else { format!("{detail} ({})", context.join(", ")) }
     }
 
     async fn run(&self, session: &Session) -> Option<Result<Row, Error>> {

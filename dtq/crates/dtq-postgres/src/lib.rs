@@ -11,6 +11,7 @@ mod migration;
 mod notifications;
 mod operations;
 mod schema;
+mod subject;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

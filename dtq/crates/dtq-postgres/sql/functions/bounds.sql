@@ -26,6 +26,9 @@ BEGIN
     RETURN pg_stat_get_dead_tuples(to_regclass('tasks')) >= 10000;
 END $$;
 
+-- A new mark needs this many events since the last one, so a quiet queue gets few.
+CREATE FUNCTION events_between_marks() RETURNS int IMMUTABLE RETURN 1000;
+
 -- Returns the bound of a level, or the smallest `bigint` if there is none.
 CREATE FUNCTION min_position(_queue queues, _level int) RETURNS bigint IMMUTABLE
 RETURN coalesce(_queue.min_positions[_level - first_level() + 1], 1::bigint << 63);
@@ -155,8 +158,6 @@ END $$;
 -- Raises the bounds towards the previous mark, and records a new mark. The caller holds the lock of the queue.
 CREATE FUNCTION update_bounds(_queue queues) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-    -- A new mark needs this many events since the last one, so a quiet queue gets few.
-    _events_between_marks constant int := 1000;
     _last mark := _queue.mark;
     _mark mark;
 BEGIN
@@ -167,7 +168,7 @@ BEGIN
         RETURN;
     END IF;
     _mark.events := events FROM totals WHERE queue = _queue.id;
-    IF abs(_mark.events - coalesce(_last.events, 0)) < _events_between_marks THEN
+    IF abs(_mark.events - coalesce(_last.events, 0)) < events_between_marks() THEN
         RETURN;
     END IF;
 

@@ -103,7 +103,7 @@ BEGIN
         SELECT * INTO _state FROM claim_states WHERE queue = _queue.id;
     END IF;
     RETURN gate_of(_queue.concurrency, _running, _queue.rate,
-                   _state.rate_used_to, _state.rate_used_at, _state.rate_interval, _cooldown_until => NULL);
+                   _state.rate_used_to, _state.rate_used_at, _state.rate_interval, NULL);
 END $$;
 
 -- Returns the limits of a task name, or empty limits if it has no row.

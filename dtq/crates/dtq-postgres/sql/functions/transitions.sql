@@ -48,19 +48,6 @@ BEGIN
     WHERE id = _task.id;
 END $$;
 
--- Takes a task out of the order of queued tasks, if it is in it. The caller saves it.
-CREATE FUNCTION dequeue(INOUT _task tasks) LANGUAGE plpgsql AS $$
-DECLARE
-    -- Suspects and resumptions take no turns, and a task that is not queued has no level.
-    _takes_turns boolean := _task.group_name <> '' AND _task.level >= front_level();
-BEGIN
-    IF _takes_turns THEN
-        PERFORM leave_turns(_task);
-    END IF;
-    _task.level := NULL;
-    _task.position := NULL;
-END $$;
-
 -- Saves a task with a new status, ends its lease, and returns that status. Also updates the counts and the turns, wakes
 -- the workers, and writes `_event` unless it is NULL.
 --

@@ -30,20 +30,28 @@ BEGIN
     SET queued = old.queued + excluded.queued, min_position = least(old.min_position, excluded.min_position);
 END $$;
 
--- Counts a task that leaves its lane without a start. A lane that becomes empty leaves its rotation.
-CREATE FUNCTION leave_turns(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
+-- Takes a task out of the order of queued tasks without starting it, if it is queued. A lane that becomes empty leaves
+-- its rotation. The caller saves the task.
+CREATE FUNCTION dequeue(INOUT _task tasks) LANGUAGE plpgsql AS $$
 DECLARE
-    _generation bigint := (read_queue(_task.queue)).generation;
+    -- Suspects and resumptions take no turns, and a task that is not queued has no level.
+    _takes_turns boolean := _task.group_name <> '' AND _task.level >= front_level();
+    _generation bigint;
 BEGIN
-    DELETE FROM turns
-    WHERE (queue, generation, group_name, name, level)
-        = (_task.queue, _generation, _task.group_name, _task.name, _task.level)
-      AND queued = 1;
-    IF NOT FOUND THEN
-        UPDATE turns SET queued = queued - 1
+    IF _takes_turns THEN
+        _generation := (read_queue(_task.queue)).generation;
+        DELETE FROM turns
         WHERE (queue, generation, group_name, name, level)
-            = (_task.queue, _generation, _task.group_name, _task.name, _task.level);
+            = (_task.queue, _generation, _task.group_name, _task.name, _task.level)
+          AND queued = 1;
+        IF NOT FOUND THEN
+            UPDATE turns SET queued = queued - 1
+            WHERE (queue, generation, group_name, name, level)
+                = (_task.queue, _generation, _task.group_name, _task.name, _task.level);
+        END IF;
     END IF;
+    _task.level := NULL;
+    _task.position := NULL;
 END $$;
 
 -- Moves a lane that has started no task to the back of its rotation. For a lane without a group, it does nothing.

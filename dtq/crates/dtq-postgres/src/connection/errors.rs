@@ -46,9 +46,23 @@ pub(crate) fn needs_migration(error: &Error) -> bool {
     lacks_entry_point || error.code().code() == OUTDATED
 }
 
+/// Returns the innermost PL/pgSQL function that was running, such as `settle_one line 12`. The rest of the server's
+/// context is left out, because it may quote a value.
+pub(crate) fn function(error: &Error) -> Option<String> {
+    // Such a line is `PL/pgSQL function settle_one(settlement,bytea) line 12 at IF`.
+    let line = error.as_db_error()?.where_()?.lines().find_map(|line| line.strip_prefix("PL/pgSQL function "))?;
+    let (name, _) = line.split_once('(')?;
+    let number = line.split_once(") line ")?.1.split(' ').next()?;
+    Some(format!("{name} line {number}"))
+}
+
 /// Converts the error of an operation that has changed nothing.
 pub(crate) fn convert(error: &Error, operation: &'static str, store: &str) -> StoreError {
-    let detail = detail(error);
+    convert_with_detail(error, detail(error), operation, store)
+}
+
+/// Like [`convert`], for a caller that has more to say than [`detail`].
+pub(crate) fn convert_with_detail(error: &Error, detail: String, operation: &'static str, store: &str) -> StoreError {
     let unreachable = || StoreError::unreachable(operation, store.to_owned(), detail.clone(), false);
     let refused = |remedy| StoreError::refused(operation, store.to_owned(), detail.clone(), remedy);
     let unusable = |remedy| StoreError::unusable(store.to_owned(), format!("{detail}; {remedy}"));
@@ -70,7 +84,8 @@ pub(crate) fn convert(error: &Error, operation: &'static str, store: &str) -> St
         return unreachable();
     };
     if code.code() == UNUSABLE {
-        return StoreError::unusable(store.to_owned(), detail);
+        // It concerns the whole store, and ends with its remedy.
+        return StoreError::unusable(store.to_owned(), self::detail(error));
     }
     match *code {
         SqlState::UNDEFINED_TABLE | SqlState::UNDEFINED_FUNCTION | SqlState::UNDEFINED_OBJECT => {
