@@ -28,6 +28,7 @@ const STATEMENTS: usize = 384;
 /// `limit` is the maximum wait for a lock while opening.
 pub(crate) fn writer(location: &Location, options: &SqliteOptions, limit: Duration) -> JobResult<Connection> {
     locks::wait_up_to(limit);
+    #[allow(unused_mut, reason = "only newer versions of rusqlite need it")]
     let mut conn = match location {
         Location::File(path) => rusqlite::Connection::open_with_flags(path, flags())?,
         Location::Memory => rusqlite::Connection::open_in_memory()?,
