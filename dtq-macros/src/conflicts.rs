@@ -37,6 +37,8 @@ pub(crate) fn check(
             );
         }
         check_workflow(function, params, errors);
+    } else if let Some(body) = &function.body {
+        determinism::check_plain_task(body, errors);
     }
     check_inline(function, params, settings, errors);
     check_batch(params, settings, errors);

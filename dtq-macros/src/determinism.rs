@@ -1,4 +1,4 @@
-//! Finds code in a workflow function that would behave differently in a replay.
+//! Finds code in a workflow function that would behave differently in a replay, and tasks that should be workflows.
 //!
 //! A macro cannot resolve imports, so this goes by the names as they are written. It reads tokens, which also covers
 //! the arguments of other macros.
@@ -27,11 +27,39 @@ const ENQUEUE_MANY: &str = "await these calls, because each replay would repeat 
 const SELECT: &str = "write `dtq::select!` in a workflow: other `select!` macros poll in random order, so a replay \
                       could take the wrong branch";
 
+const WAITS_FOR_TASK: &str = "a task that waits for another one must be a workflow, or each retry would enqueue that \
+                              one again: take `flow: &Flow`, and write `flow.run(other::enqueue(..)).await`\nif this \
+                              is a false alarm, move the call into another function";
+
 /// Macros that await their arguments.
 const AWAITING_MACROS: &[&str] = &["join", "try_join", "select"];
 
 pub(crate) fn check(body: &Group, errors: &mut Errors) {
     check_group(body, false, errors);
+}
+
+/// Reports a task that should be a workflow, because it enqueues another task and waits for its result.
+pub(crate) fn check_plain_task(body: &Group, errors: &mut Errors) {
+    let mut calls = Vec::new();
+    find_awaited_calls(body, &mut calls);
+    let enqueues = calls.iter().any(|name| ["enqueue", "enqueue_many", "enqueue_all"].iter().any(|own| name == own));
+    if enqueues && let Some(wait) = calls.iter().find(|name| *name == "result") {
+        errors.at(wait, WAITS_FOR_TASK);
+    }
+}
+
+/// Finds the names of the functions and methods whose results are awaited.
+fn find_awaited_calls(group: &Group, calls: &mut Vec<Ident>) {
+    let tokens = Vec::from_iter(group.stream());
+    for index in 0..tokens.len() {
+        match &tokens[index..] {
+            [TokenTree::Ident(name), TokenTree::Group(_), rest @ ..] if is_followed_by_await(rest) => {
+                calls.push(name.clone());
+            }
+            [TokenTree::Group(inner), ..] => find_awaited_calls(inner, calls),
+            _ => {}
+        }
+    }
 }
 
 /// `awaits_all`: the group has the arguments of one of the [`AWAITING_MACROS`].

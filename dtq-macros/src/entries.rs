@@ -15,6 +15,35 @@ use crate::{function, values};
 /// Only the first name is accepted. The others are used by other frameworks, and their error suggests the first.
 pub(crate) type OptionTable = [(&'static str, &'static str)];
 
+/// Options of other frameworks for which another name alone would be wrong. Each row has a setting that the attribute
+/// must know, those options, and the remedy.
+const GUESSES: &[(&str, &str, &str)] = &[
+    ("max_attempts", "retries max_retries retry", "write `max_attempts`, which also counts the first attempt"),
+    (
+        "permanent_if",
+        "retry_if retry_on autoretry_for",
+        "every error is retried, unless it is `TaskError::permanent(..)` or `permanent_if` selects it",
+    ),
+    (
+        "group",
+        "concurrency_key concurrency_by concurrency_per_key key_concurrency limit_key tenant tenant_key",
+        "to limit each tenant, write `group = \"{tenant}\", group_concurrency = 3` instead of `concurrency`, which \
+         limits all tenants together",
+    ),
+    (
+        "group",
+        "rate_key rate_limit_key rate_limit_by throttle_key",
+        "to limit each tenant, write `group = \"{tenant}\", group_rate = \"10/s\"` instead of `rate`, which limits all \
+         tenants together",
+    ),
+    ("unique", "key", "write `idempotency_key` or `unique` to avoid duplicates, or `group` to limit each tenant"),
+    ("unique", "delay countdown eta run_at", "a time belongs to the call: write `enqueue(..).delay(..)` or `.at(..)`"),
+    ("inline", "workflow durable", "a task is a workflow if it takes `flow: &Flow`"),
+    ("inline", "bind context", "add the parameter `ctx: &Context`"),
+    ("inline", "state", "add a parameter such as `#[state] pool: &PgPool`"),
+    ("inline", "acks_late", "remove it, because a task is always acknowledged after it has run"),
+];
+
 /// One setting.
 pub(crate) struct Entry {
     pub(crate) key: Ident,
@@ -194,8 +223,13 @@ fn accepted_name(names: &'static str) -> &'static str {
 }
 
 fn hint(name: &str, known: &OptionTable) -> String {
-    let meant = known.iter().find(|(names, _)| names.split(' ').any(|other| other == name));
     let keys: Vec<_> = known.iter().map(|(names, _)| accepted_name(names)).collect();
+    let guess =
+        GUESSES.iter().find(|(key, guesses, _)| keys.contains(key) && guesses.split(' ').any(|own| own == name));
+    if let Some((_, _, remedy)) = guess {
+        return (*remedy).to_owned();
+    }
+    let meant = known.iter().find(|(names, _)| names.split(' ').any(|other| other == name));
     suggest::hint(meant.map_or(name, |(names, _)| accepted_name(names)), &keys)
 }
 

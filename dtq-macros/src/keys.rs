@@ -3,8 +3,8 @@
 use dtq_syntax::suggest;
 use proc_macro2::TokenStream;
 use quote::{ToTokens, quote, quote_spanned};
-use syn::Expr;
 use syn::spanned::Spanned;
+use syn::{Expr, ExprLit, Lit};
 
 use crate::entries::{Entry, OptionTable, Value, find};
 use crate::errors::Errors;
@@ -89,6 +89,11 @@ impl Keys<'_> {
             (Value::Set(time), _) if !is_debounced && values::literal_millis(time).is_some_and(|millis| millis > 0) => {
                 let remedy = format!("write `unique(period = {})`", time.to_token_stream());
                 errors.at(time, format!("this is a key that all calls would share, not a duration: {remedy}"));
+                return None;
+            }
+            (Value::Set(Expr::Lit(ExprLit { lit: Lit::Bool(flag), .. })), _) if !is_debounced => {
+                let remedy = if flag.value { "write `unique` without a value" } else { "remove `unique`" };
+                errors.at(flag, remedy);
                 return None;
             }
             (Value::Set(template), _) => self.template(template, FixedText::Allowed, errors)?,

@@ -85,6 +85,22 @@ pub fn test(args: TokenStream, item: TokenStream) -> TokenStream {
     test_attr::test(args.into(), item.into()).into()
 }
 
+/// Reports that a workflow is a task, and then treats the function as one.
+#[doc(hidden)]
+#[proc_macro_attribute]
+pub fn workflow(args: TokenStream, item: TokenStream) -> TokenStream {
+    let remedy = "a workflow is a task: write `#[dtq::task]`, take `flow: &Flow`, and run each step with \
+                  `flow.run(step::enqueue(..)).await`";
+    task::misnamed(remedy, args.into(), item.into()).into()
+}
+
+/// Reports that a job is a task, and then treats the function as one.
+#[doc(hidden)]
+#[proc_macro_attribute]
+pub fn job(args: TokenStream, item: TokenStream) -> TokenStream {
+    task::misnamed("jobs and activities are tasks: write `#[dtq::task]`", args.into(), item.into()).into()
+}
+
 /// The `policy` macro is implemented in `dtq-macros` and documented as `dtq::policy`.
 #[proc_macro]
 pub fn policy(args: TokenStream) -> TokenStream {

@@ -70,6 +70,9 @@ impl Argument {
     }
 }
 
+/// The names that other frameworks have for `Context` and `Flow`.
+const OTHER_CONTEXTS: &[&str] = &["ActivityContext", "JobContext", "TaskContext", "WfContext", "WorkflowContext"];
+
 const ARG: &OptionTable = &[("default", "default"), ("alias", "alias = \"old_name\"")];
 
 /// Validates the parameters and the return type of a task's declaration or implementation.
@@ -169,6 +172,8 @@ fn reference_param(
 
     if context_type == "Message" && types::is_called(target, &["Context"]) {
         errors.at(ty, "a subscriber has no task and so no `Context`: take `&Message`");
+    } else if context_type == "Context" && types::is_called(target, OTHER_CONTEXTS) {
+        errors.at(ty, "take `ctx: &Context` in a plain task, or `flow: &Flow` to make it a workflow");
     } else {
         let owned = types::owned(target);
         errors.at(

@@ -3,7 +3,7 @@
 //! The function stays as it is. Next to it, the macro generates a struct with the same name, whose fields are the
 //! arguments, and implements `Task` for it. `snapshots/task.expanded` shows an example.
 
-use proc_macro2::{Ident, TokenStream};
+use proc_macro2::{Ident, Span, TokenStream};
 use quote::{quote, quote_spanned};
 use syn::ext::IdentExt;
 use syn::{Expr, FnArg, Path, ReturnType, Type};
@@ -22,32 +22,32 @@ pub(crate) const OPTIONS: &OptionTable = &[
     ("name rename task", "name = \"charge\""),
     ("aliases alias", "aliases = [\"old_name\"]"),
     ("policy options defaults", "policy = PATIENT"),
-    ("queue", "queue = \"high\""),
+    ("queue task_queue", "queue = \"high\""),
     ("priority", "priority = 9"),
-    ("max_attempts retries max_retries retry attempts", "max_attempts = 5"),
+    ("max_attempts attempts maximum_attempts", "max_attempts = 5"),
     ("max_crashes max_stalled", "max_crashes = 5"),
-    ("timeout deadline time_limit", "timeout = \"30s\""),
-    ("backoff retry_delay", "backoff = exponential(base = \"1s\", cap = \"1h\")"),
-    ("permanent_if fatal_if retry_if", "permanent_if = is_permanent"),
+    ("timeout deadline time_limit start_to_close_timeout", "timeout = \"30s\""),
+    ("backoff retry_delay retry_backoff retry_policy", "backoff = exponential(base = \"1s\", cap = \"1h\")"),
+    ("permanent_if fatal_if non_retryable discard_on", "permanent_if = is_permanent"),
     ("retention result_ttl keep_result", "retention = \"1h\""),
     ("ttl expires expires_in", "ttl = \"1h\""),
     ("dead_letter dlq", "dead_letter = false"),
     ("concurrency max_concurrency concurrency_limit max_running", "concurrency = 10"),
     ("on_failure on_error link_error retries_exhausted", "on_failure = alert"),
-    ("rate rate_limit throttle", "rate = \"100/m\""),
+    ("rate rate_limit throttle limiter", "rate = \"100/m\""),
     ("burst", "burst = 10"),
-    ("group group_by partition partition_by", "group = \"{tenant}\""),
+    ("group group_by group_key partition partition_by partition_key", "group = \"{tenant}\""),
     ("group_concurrency", "group_concurrency = 3"),
     ("group_rate", "group_rate = \"10/s\""),
     ("ordered fifo sequence sequential on_dead_letter", "ordered"),
-    ("idempotency_key key idempotent", "idempotency_key = \"order-{order}\""),
+    ("idempotency_key idempotent job_id workflow_id", "idempotency_key = \"order-{order}\""),
     ("inline local", "inline"),
     ("batch batch_size", "batch(size = 100, wait = \"1s\")"),
     ("debounce", "debounce(key = \"{user}\", wait = \"10s\")"),
     ("unique dedup deduplicate unique_by unique_key unique_for lock", "unique = \"order-{order}\""),
     ("cron schedule crontab", "cron = \"*/5 * * * *\""),
     ("tz timezone zone", "tz = \"Europe/Berlin\""),
-    ("every interval", "every = \"30s\""),
+    ("every interval repeat periodic", "every = \"30s\""),
     ("missed catch_up misfire", "missed = \"skip\""),
     ("overlap", "overlap = \"skip\""),
     ("crate", "crate = \"path::to::dtq\""),
@@ -80,6 +80,14 @@ struct Task {
 
 pub(crate) fn task(args: TokenStream, item: TokenStream) -> TokenStream {
     function::expand((args, item), function::TASK, OPTIONS, validate_and_expand)
+}
+
+/// Expands a task whose attribute has the name that another framework uses, with an error.
+pub(crate) fn misnamed(remedy: &str, args: TokenStream, item: TokenStream) -> TokenStream {
+    function::expand((args, item), function::TASK, OPTIONS, |input, mut errors| {
+        errors.at_span(Span::call_site(), remedy);
+        validate_and_expand(input, errors)
+    })
 }
 
 fn validate_and_expand(input: Input, mut errors: Errors) -> TokenStream {
@@ -389,6 +397,8 @@ impl Task {
 
         quote! {
             #[doc = #one]
+            // The compiler suggests `enqueue` for these names, which other frameworks use.
+            #[cfg_attr(not(doc), doc(alias("add", "apply_async", "delay", "insert", "perform_async", "send", "start")))]
             #vis fn enqueue(#(#names: #types),*) -> #private::Call<Self> {
                 #private::Call::new(Self { #(#names),* })
             }

@@ -24,6 +24,10 @@ pub mod __private {
     pub use dtq_runtime::__private::*;
 }
 
+// These only report what to write instead.
+#[doc(hidden)]
+pub use dtq_macros::{job, job as activity, workflow};
+
 // The project's own tests use the following hidden items. They are not public API either.
 #[doc(hidden)]
 #[cfg(feature = "simulation")]

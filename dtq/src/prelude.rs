@@ -26,3 +26,5 @@ pub use crate::{
 pub use crate::{Fields, Json, Message, Outcome};
 #[doc(no_inline)]
 pub use dtq_macros::{implement, subscriber, task};
+#[doc(hidden)]
+pub use dtq_runtime::guesses::TaskGuesses as _;

@@ -87,7 +87,7 @@ pub async fn book(order: Json<u64>, meta: &Message, #[state] db: &Db) -> Result<
 /// Hears what is new.
 #[dtq::subscriber(channel = "news")]
 fn hear(news: String) -> Result<(), TaskError> {
-    if news.into_bytes().is_empty() { Ok(()) } else { Err(TaskError::retry_after(Duration::from_secs(1), "busy")) }
+    if news.into_bytes().is_empty() { Ok(()) } else { Err(TaskError::with_backoff(Duration::from_secs(1), "busy")) }
 }
 
 /// Uses them.

@@ -39,7 +39,7 @@ async fn reliable(_: Vec<u8>) -> Outcome {
 
 #[dtq::subscriber(list = "jobs")]
 async fn list(_: String) -> Result<(), TaskError> {
-    Err(TaskError::retry_after(Duration::from_secs(1), "busy"))
+    Err(TaskError::with_backoff(Duration::from_secs(1), "busy"))
 }
 
 #[dtq::subscriber(channel = "news")]

@@ -99,7 +99,7 @@ async fn a_panic_in_it_fails_the_attempt(t: &TestApp) {
 #[dtq::task(timeout = "10ms", max_attempts = 2)]
 async fn fails_then_hangs(ctx: &Context, image: dtq::Bytes) -> Result<(), TaskError> {
     if ctx.attempt() == 1 {
-        std::str::from_utf8(&image).retry_after(std::time::Duration::ZERO)?;
+        std::str::from_utf8(&image).with_backoff(std::time::Duration::ZERO)?;
     }
     std::future::pending().await
 }

@@ -724,7 +724,7 @@ impl<const INLINE: bool> dtq::Implementation for Toggled<INLINE> {
 
     async fn handler(ctx: Context, _: Self) -> AttemptOutcome {
         if ctx.attempt() == 1 {
-            TaskError::retry_after(HOUR / 4, "not yet").into()
+            TaskError::with_backoff(HOUR / 4, "not yet").into()
         } else {
             AttemptOutcome::Succeeded(None)
         }

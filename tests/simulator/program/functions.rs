@@ -207,7 +207,7 @@ impl Process {
             // Unlike `panic!`, this prints nothing.
             (Some(Behaviour::PanicOnce), true) => std::panic::resume_unwind(Box::new(ON_PURPOSE)),
             (Some(Behaviour::SnoozeOnce), true) => Err(TaskError::snooze(delay)),
-            (Some(Behaviour::RetryLaterOnce), true) => Err(TaskError::retry_after(delay, "not yet")),
+            (Some(Behaviour::RetryLaterOnce), true) => Err(TaskError::with_backoff(delay, "not yet")),
             (Some(Behaviour::RateLimitedOnce), true) => Err(TaskError::rate_limited(delay, "too many requests")),
             (Some(Behaviour::CrashOnce), true) | (Some(Behaviour::CrashAlways), _) => {
                 self.exit.cancel();

@@ -99,7 +99,7 @@ impl<T: ?Sized + Send + Sync + 'static> SharedState for T {
 
     #[allow(clippy::panic, reason = "checked at start; a panic here becomes a failed attempt that names the type")]
     fn of(ctx: &Context) -> &T {
-        ctx.state().unwrap_or_else(|| panic!("there is no state of type {}", std::any::type_name::<T>()))
+        ctx.shared_state().unwrap_or_else(|| panic!("there is no state of type {}", std::any::type_name::<T>()))
     }
 
     #[allow(clippy::panic, reason = "checked at start; a panic here becomes a failed attempt that names the type")]

@@ -22,6 +22,8 @@ pub use crate::environment::connect::RedisOptions;
 #[cfg(feature = "sqlite")]
 pub use crate::environment::connect::{SqliteOptions, Synchronous};
 pub use crate::environment::signals::shutdown_signal;
+#[doc(hidden)]
+pub use crate::guesses::{TestHarness, TestHarness as TestWorker};
 pub use crate::registry::RegistryError;
 pub use crate::registry::middleware::Next;
 pub use crate::secret::{KeyRing, KeyRingError, Secret};

@@ -12,6 +12,8 @@ mod context;
 pub mod database;
 pub mod environment;
 pub mod exports;
+#[doc(hidden)]
+pub mod guesses;
 pub mod handler;
 #[cfg(feature = "test-util")]
 mod hooks;

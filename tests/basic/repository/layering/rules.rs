@@ -38,6 +38,7 @@ fn layers(krate: &str) -> &'static [&'static str] {
             "database",
             "outbox",
             "worker",
+            "guesses",
             "testing",
         ],
         "ops" => &["text", "common", "diagnostics", "views", "web", "cli"],

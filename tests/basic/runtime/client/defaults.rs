@@ -27,11 +27,15 @@ async fn enqueues_everywhere() -> Result<Vec<String>, TaskError> {
     let mut errors = Vec::new();
     for call in calls {
         match call {
-            Ok(child) => child.result(TIMEOUT).await?,
+            Ok(child) => wait_for(child).await?,
             Err(error) => errors.push(error.to_string()),
         }
     }
     Ok(errors)
+}
+
+async fn wait_for(child: dtq::Handle<()>) -> Result<(), dtq::ResultError> {
+    child.result(TIMEOUT).await
 }
 
 /// Returns the origins of the calls that ran with this fixture's state, and the errors of the others.

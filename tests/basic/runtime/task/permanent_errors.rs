@@ -39,7 +39,7 @@ fn is_not_found(error: &TaskError) -> bool {
 
 #[dtq::task(backoff = fixed("10m"), max_attempts = 3, permanent_if = is_not_found)]
 fn looks_up_by_rule(row: String) -> Result<(), TaskError> {
-    Err(TaskError::retry_after(std::time::Duration::from_secs(60), format!("{row} not found")))
+    Err(TaskError::with_backoff(std::time::Duration::from_secs(60), format!("{row} not found")))
 }
 
 #[dtq::task(permanent_if = is_not_found)]

@@ -51,7 +51,7 @@ async fn shows_checkpoint(ctx: &Context, recipe: Recipe) -> Result<String, TaskE
         return Ok(shown(&sample));
     }
     ctx.checkpoint(&recipe.sample())?;
-    Err(TaskError::retry_after(Duration::ZERO, "once more"))
+    Err(TaskError::with_backoff(Duration::ZERO, "once more"))
 }
 
 async fn result_of<T: serde::de::DeserializeOwned>(handle: Result<Handle<T>, EnqueueError>) -> Result<T, String> {

@@ -7,6 +7,7 @@ pub mod const_text;
 mod counts;
 pub mod event;
 mod fields;
+mod guesses;
 mod id;
 mod keys;
 mod lease;

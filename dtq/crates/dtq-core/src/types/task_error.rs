@@ -40,7 +40,7 @@ pub enum Directive {
 /// | Constructor | The task | Uses an attempt |
 /// |---|---|---|
 /// | `?`, [`new`](Self::new) | is retried after its [backoff](crate::types::Backoff) | yes |
-/// | [`retry_after`](Self::retry_after) | is retried after the given delay | yes |
+/// | [`with_backoff`](Self::with_backoff) | is retried after the given delay | yes |
 /// | [`permanent`](Self::permanent) | fails at once | yes |
 /// | [`cancel`](Self::cancel) | ends as `cancelled` | yes |
 /// | [`snooze`](Self::snooze) | runs again after the given delay | no |
@@ -82,7 +82,9 @@ impl TaskError {
     }
 
     /// Creates a retryable error with its own delay, which replaces the backoff. The task must have attempts left.
-    pub fn retry_after(delay: Duration, error: impl Into<BoxError>) -> Self {
+    ///
+    /// For HTTP status 429, use [`rate_limited`](Self::rate_limited), which uses no attempt.
+    pub fn with_backoff(delay: Duration, error: impl Into<BoxError>) -> Self {
         Self::new(error).with(Directive::RetryAfter(delay))
     }
 
@@ -324,7 +326,7 @@ pub trait ResultExt<T> {
     ///
     /// # Errors
     /// Returns the error of `self`, marked.
-    fn retry_after(self, delay: Duration) -> Result<T, ClassifiedError>;
+    fn with_backoff(self, delay: Duration) -> Result<T, ClassifiedError>;
 }
 
 impl<T, E: Into<BoxError>> ResultExt<T> for Result<T, E> {
@@ -332,8 +334,8 @@ impl<T, E: Into<BoxError>> ResultExt<T> for Result<T, E> {
         self.map_err(|error| TaskError::permanent(error).into())
     }
 
-    fn retry_after(self, delay: Duration) -> Result<T, ClassifiedError> {
-        self.map_err(|error| TaskError::retry_after(delay, error).into())
+    fn with_backoff(self, delay: Duration) -> Result<T, ClassifiedError> {
+        self.map_err(|error| TaskError::with_backoff(delay, error).into())
     }
 }
 
@@ -426,7 +428,7 @@ mod tests {
     #[test]
     fn the_outermost_mark_applies() {
         let delay = Duration::from_secs(5);
-        let outer = Err::<(), _>(Wrapper::Source(marked())).retry_after(delay).unwrap_err();
+        let outer = Err::<(), _>(Wrapper::Source(marked())).with_backoff(delay).unwrap_err();
         assert_eq!(Wrapper::Transparent(outer).into_task_error().directive(), Directive::RetryAfter(delay));
     }
 }

@@ -57,6 +57,7 @@ use tokio_util::sync::CancellationToken;
 /// }
 /// ```
 #[derive(Clone)]
+#[doc(alias("JobContext", "TaskContext", "ActivityContext"))]
 pub struct Context {
     inner: Arc<Inner>,
 }
@@ -460,7 +461,7 @@ impl Context {
         &self.inner.policy
     }
 
-    pub(crate) fn state<T: ?Sized + Send + Sync + 'static>(&self) -> Option<&T> {
+    pub(crate) fn shared_state<T: ?Sized + Send + Sync + 'static>(&self) -> Option<&T> {
         self.inner.states.get()
     }
 }

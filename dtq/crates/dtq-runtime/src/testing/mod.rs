@@ -40,6 +40,9 @@ mod schedules;
 #[cfg(feature = "test-util")]
 mod snapshot;
 
+#[doc(hidden)]
+pub use crate::guesses::{TestHarness, TestHarness as TestWorker};
+
 use std::collections::HashMap;
 use std::fmt;
 use std::future::Future;
@@ -128,6 +131,7 @@ use crate::worker::declare_for_producers;
 /// # }
 /// # tokio::runtime::Runtime::new().unwrap().block_on(by_hand());
 /// ```
+#[doc(alias("TestHarness", "TestWorker", "TestClient", "TestEnv"))]
 pub struct TestApp {
     client: Client,
     clock: ManualClock,

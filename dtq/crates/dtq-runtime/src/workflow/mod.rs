@@ -141,6 +141,7 @@ use crate::task::definition::{StepTask, Task, TaskDef};
 /// If no worker was running at that time, the function first receives the results and signals that are waiting. If it
 /// then returns, that outcome counts. No ordinary step starts after the deadline, unless a pivot has started before it.
 #[derive(Clone)]
+#[doc(alias("WorkflowContext", "WfContext", "Workflow"))]
 pub struct Flow {
     id: TaskId,
     /// The name of the workflow's task.
@@ -173,7 +174,7 @@ impl Flow {
     where
         T::Output: DeserializeOwned,
     {
-        Step(self.step(call.def(), self.step_tasks(&call), None, futures::step))
+        Step(self.start_step(call.def(), self.step_tasks(&call), None, futures::step))
     }
 
     /// Runs many tasks in parallel as one step (fan-out), and returns their results in order once all have finished.
@@ -187,7 +188,7 @@ impl Flow {
     {
         let parts = u32::try_from(calls.len()).unwrap_or(u32::MAX);
         let tasks = self.step_tasks(&calls);
-        Steps { future: self.step(calls.def(), tasks, Some(parts), futures::steps), count: calls.len() }
+        Steps { future: self.start_step(calls.def(), tasks, Some(parts), futures::steps), count: calls.len() }
     }
 
     /// Enqueues a detached task, which the workflow neither waits for nor cancels. A replay does not enqueue it again.
@@ -454,7 +455,7 @@ impl Flow {
 
     /// Issues a step. `parts` is the number of tasks for `run_many`, and `None` for `run`.
     #[track_caller]
-    fn step<T>(&self, def: &TaskDef, tasks: Vec<NewTask>, parts: Option<u32>, read: Read<T>) -> FlowFuture<T> {
+    fn start_step<T>(&self, def: &TaskDef, tasks: Vec<NewTask>, parts: Option<u32>, read: Read<T>) -> FlowFuture<T> {
         let command = Command::Step(Invocation::new(def, &tasks, parts));
         self.wait(Issued { is_inline: def.inline, ..Issued::with_tasks(command, def, tasks) }, read)
     }

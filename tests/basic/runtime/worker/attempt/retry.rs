@@ -24,8 +24,8 @@ async fn fails_as(how: String) -> Result<(), TaskError> {
     match how.as_str() {
         "permanent" => Err(TaskError::permanent("no way")),
         "marked" => Ok("seven".parse::<u8>().map(drop).permanent()?),
-        "retry after" => Err(TaskError::retry_after(MINUTE, "not yet")),
-        "marked retry after" => Ok("seven".parse::<u8>().map(drop).retry_after(MINUTE)?),
+        "retry after" => Err(TaskError::with_backoff(MINUTE, "not yet")),
+        "marked retry after" => Ok("seven".parse::<u8>().map(drop).with_backoff(MINUTE)?),
         "snooze" => Err(TaskError::snooze(MINUTE)),
         _ => Ok(std::fs::read(how).map(drop)?),
     }
@@ -50,8 +50,8 @@ async fn ends_as(ctx: &Context, #[state] probe: &Probe, how: String) -> Result<u
     probe.note(format!("{how} {}", ctx.attempt()));
     match how.as_str() {
         "drop" => Err(TaskError::cancel("no longer needed")),
-        "retry" => Err(TaskError::retry_after(MINUTE, "busy")),
-        "retry after" if ctx.attempt() == 1 => Err(TaskError::retry_after(MINUTE, "busy")),
+        "retry" => Err(TaskError::with_backoff(MINUTE, "busy")),
+        "retry after" if ctx.attempt() == 1 => Err(TaskError::with_backoff(MINUTE, "busy")),
         "snooze" if probe.count("snooze 1") < 4 => Err(TaskError::snooze(MINUTE)),
         _ => Ok(ctx.attempt()),
     }

@@ -302,7 +302,7 @@ async fn a_schedule_cannot_skip_runs_that_all_count(w: &World) {
 #[dtq::task]
 async fn chimes_late(ctx: &dtq::Context, #[state] probe: &Probe) -> Result<(), dtq::TaskError> {
     probe.note("tries");
-    if ctx.attempt() == 1 { Err(dtq::TaskError::retry_after(600 * MINUTE, "it is down")) } else { Ok(()) }
+    if ctx.attempt() == 1 { Err(dtq::TaskError::with_backoff(600 * MINUTE, "it is down")) } else { Ok(()) }
 }
 
 #[dtq::task]
@@ -334,7 +334,7 @@ async fn a_due_run_retries_the_steps_of_an_unfinished_workflow(w: &World) {
 #[dtq::task(inline)]
 async fn chimes_inline(ctx: &dtq::Context, #[state] probe: &Probe) -> Result<(), dtq::TaskError> {
     probe.note("tries");
-    if ctx.attempt() == 1 { Err(dtq::TaskError::retry_after(600 * MINUTE, "it is down")) } else { Ok(()) }
+    if ctx.attempt() == 1 { Err(dtq::TaskError::with_backoff(600 * MINUTE, "it is down")) } else { Ok(()) }
 }
 
 #[dtq::task]

@@ -70,7 +70,7 @@ fn start(
     check_arguments: ArgumentCheck,
 ) -> HandlerFuture {
     Box::pin(async move {
-        let (Some(store), Some(runtime), Some(host)) = (ctx.store(), ctx.state::<Runtime>(), host) else {
+        let (Some(store), Some(runtime), Some(host)) = (ctx.store(), ctx.shared_state::<Runtime>(), host) else {
             return retry(ErrorKind::Error, "a workflow needs a worker or a `TestApp`".to_owned(), None);
         };
         let program = Program {
