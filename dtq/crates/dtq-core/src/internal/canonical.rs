@@ -88,18 +88,16 @@ impl Comparison {
         match text.bytes().next()? {
             b'{' => {
                 let levels = levels.checked_sub(1)?;
-                let mut fields: BTreeMap<String, &RawValue> = serde_json::from_str(text).ok()?;
+                let fields: BTreeMap<String, &RawValue> = serde_json::from_str(text).ok()?;
                 let are_arguments = levels == MAX_DEPTH;
                 let ignores_null = match self {
                     Self::Exact => false,
                     Self::SameKey => are_arguments,
                     Self::SameCall => true,
                 };
-                if ignores_null {
-                    fields.retain(|_, value| value.get() != "null");
-                }
+                let fields = fields.into_iter().filter(|(_, value)| !ignores_null || value.get() != "null");
                 to.push('{');
-                for (index, (name, value)) in fields.into_iter().enumerate() {
+                for (index, (name, value)) in fields.enumerate() {
                     if index > 0 {
                         to.push(',');
                     }

@@ -1,6 +1,6 @@
 //! Limits the number of values that the labels of metrics have.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 
 /// The values of each label.
 #[derive(Debug)]
@@ -26,13 +26,13 @@ impl Default for Labels {
 #[derive(Debug)]
 pub struct Names {
     max: usize,
-    reserved: BTreeSet<String>,
-    others: BTreeSet<String>,
+    reserved: HashSet<String>,
+    others: HashSet<String>,
 }
 
 impl Names {
-    const fn new(max: usize) -> Self {
-        Self { max, reserved: BTreeSet::new(), others: BTreeSet::new() }
+    fn new(max: usize) -> Self {
+        Self { max, reserved: HashSet::new(), others: HashSet::new() }
     }
 
     /// Gives a name a value of its own, unless too many are reserved.

@@ -28,6 +28,14 @@ pub use dtq_syntax::{duration, suggest};
 pub use futures::{boxed, boxed_local, join_boxed};
 use futures_util::FutureExt;
 
+/// Returns the items in ascending order, each only once. This compiles to much less code than a `BTreeSet`.
+pub fn sorted_distinct<T: Ord>(items: impl IntoIterator<Item = T>) -> Vec<T> {
+    let mut items = Vec::from_iter(items);
+    items.sort_unstable();
+    items.dedup();
+    items
+}
+
 /// Returns true if a host name or an IP address, without brackets, means the loopback interface.
 pub fn is_loopback(host: &str) -> bool {
     host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())

@@ -165,7 +165,7 @@ impl TaskAction {
 }
 
 /// What a task does after a requeue.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RequeueMode {
     /// A task resumes from its checkpoint, and a workflow from its last failure.

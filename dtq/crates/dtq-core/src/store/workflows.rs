@@ -362,7 +362,7 @@ pub struct CancelStepsRequest {
 }
 
 /// The tasks that a [`CancelStepsRequest`] cancels.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CancelMode {
     /// Only those that no worker has ever claimed.

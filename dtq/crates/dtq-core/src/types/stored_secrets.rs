@@ -7,7 +7,7 @@
 //! [secrets]: https://docs.rs/dtq/latest/dtq/struct.Secret.html
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::fmt;
 
 use serde::de::{self, Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
@@ -64,7 +64,7 @@ impl<'de> Visitor<'de> for Plain {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Self, A::Error> {
-        let mut names = BTreeSet::new();
+        let mut names = HashSet::new();
         while let Some(name) = fields.next_key::<String>()? {
             if name == FIELD || name == RAW_VALUE_FIELD {
                 let message = format!("the field name `{name}` is reserved: give the plain value of a secret");

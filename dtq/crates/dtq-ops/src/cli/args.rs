@@ -1,6 +1,6 @@
 //! Command line arguments.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::path::PathBuf;
 
 use clap::{Arg, ArgAction, ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -128,7 +128,7 @@ impl WorkerArgs {
 
 /// The flags of the worker's [`SETTINGS`], by name.
 #[derive(Debug, Clone, Default)]
-pub(super) struct ConfigArgs(BTreeMap<&'static str, String>);
+pub(super) struct ConfigArgs(HashMap<&'static str, String>);
 
 impl ConfigArgs {
     pub(super) fn get(&self, name: &str) -> Option<String> {
@@ -154,7 +154,7 @@ impl Args for ConfigArgs {
 
 impl FromArgMatches for ConfigArgs {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let mut flags = BTreeMap::new();
+        let mut flags = HashMap::new();
         for setting in SETTINGS {
             if let Some(values) = matches.get_many::<String>(setting.name) {
                 // A repeated flag becomes a comma-separated list, as in an environment variable.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dtq_core::internal::decode_errors::without_values;
+use dtq_core::internal::sorted_distinct;
 use dtq_core::store::StoreError;
 use dtq_core::types::{
     ErrorKind, Failure, FailureHandler, QueueName, Record, ScheduleOrigin, Status, TaskId, TaskSummary,
@@ -164,7 +165,7 @@ impl Checker<'_> {
             return Ok(());
         }
         let queue = self.client.queue(name);
-        let mut check = |limited: BTreeSet<&String>, place: &str| {
+        let mut check = |limited: Vec<&String>, place: &str| {
             for old in &limited {
                 let Some(new) = self.registry.get(old).map(|task| task.def.name) else { continue };
                 if !limited.iter().any(|other| *other == new) {
@@ -176,9 +177,9 @@ impl Checker<'_> {
         };
         let mut tasks = queue.limits().await?.tasks;
         tasks.retain(|task| task.concurrency_override.is_some() || task.rate_override.is_some());
-        check(tasks.iter().map(|task| &task.task).collect(), name.as_str());
+        check(sorted_distinct(tasks.iter().map(|task| &task.task)), name.as_str());
         for own in queue.group_overrides(None, usize::MAX).await? {
-            check(own.task_concurrency.keys().chain(own.task_rates.keys()).collect(), &own.group);
+            check(sorted_distinct(own.task_concurrency.keys().chain(own.task_rates.keys())), &own.group);
         }
         Ok(())
     }

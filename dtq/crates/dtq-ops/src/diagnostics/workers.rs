@@ -1,8 +1,9 @@
 //! Problems that the heartbeats of the workers show.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::time::Duration;
 
+use dtq_core::internal::sorted_distinct;
 use dtq_core::types::WorkerInfo;
 
 use super::finding::{Finding, Kind};
@@ -41,7 +42,7 @@ fn mixed_versions(overview: &Overview) -> Option<Finding> {
     let mut oldest = HashMap::new();
     // Workers are sorted by their start.
     for worker in overview.workers.iter().filter(|worker| !worker.version.is_empty()) {
-        let old = *oldest.entry(BTreeSet::from_iter(&worker.queues)).or_insert(&worker.version);
+        let old = *oldest.entry(sorted_distinct(&worker.queues)).or_insert(&worker.version);
         let new = &worker.version;
         let overlap = overview.now().since(worker.started_at);
         if old != new && overlap > MAX_DEPLOYMENT_TIME {

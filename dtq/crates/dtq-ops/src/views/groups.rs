@@ -1,7 +1,6 @@
 //! Views of the groups that an operator has paused or limited.
 
-use std::collections::BTreeSet;
-
+use dtq_core::internal::sorted_distinct;
 use dtq_core::types::{GroupOverride, QueueLimits, QueueName};
 use serde::Serialize;
 
@@ -34,7 +33,7 @@ struct TaskOverrideView {
 
 impl GroupOverrideView {
     pub(crate) fn new(queue: &QueueName, own: &GroupOverride, limits: &QueueLimits) -> Self {
-        let names: BTreeSet<_> = own.task_concurrency.keys().chain(own.task_rates.keys()).collect();
+        let names = sorted_distinct(own.task_concurrency.keys().chain(own.task_rates.keys()));
         let tasks = names.into_iter().map(|task| TaskOverrideView {
             task: task.clone(),
             concurrency: own.task_concurrency.get(task).copied().map(LimitView),

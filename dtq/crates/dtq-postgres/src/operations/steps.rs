@@ -1,8 +1,7 @@
 //! The client's side of advance.sql and cancellation.sql.
 
-use std::collections::BTreeSet;
-
 use async_trait::async_trait;
+use dtq_core::internal::sorted_distinct;
 use dtq_core::store::remote::{cancel_reason, encode_entry};
 use dtq_core::store::{AdvanceRequest, BATCH, CancelStepsRequest, HistoryEntry, Result, Settlement, StepStore};
 use dtq_core::types::{Lease, NewTask, QueueName, TaskId, Timestamp, WorkflowStep};
@@ -25,7 +24,7 @@ struct UnfinishedStep {
 
 impl PostgresStore {
     async fn read_steps(&self, workflow: &TaskId, numbers: Option<&[u32]>) -> Result<Vec<UnfinishedStep>> {
-        self.call("unfinished_steps", object! { "workflow": workflow, "numbers": numbers.map(BTreeSet::from_iter) })
+        self.call("unfinished_steps", object! { "workflow": workflow, "numbers": numbers.map(sorted_distinct) })
             .send()
             .await
     }
@@ -104,7 +103,7 @@ impl StepStore for PostgresStore {
 
 /// Returns the lease of a workflow, with the further queues that a call must lock. `also_lock_all` needs them sorted.
 fn lease_with_queues<'a>(lease: &Lease, queues: impl Iterator<Item = &'a QueueName>) -> Value {
-    let others: BTreeSet<_> = queues.filter(|queue| *queue != lease.task_id.queue()).collect();
+    let others = sorted_distinct(queues.filter(|queue| *queue != lease.task_id.queue()));
     merge(lease_json(lease), object! { "other_queues": others })
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use dtq_core::build;
+use dtq_core::internal::sorted_distinct;
 use dtq_core::store::remote::{Fields, Request};
 use dtq_core::store::{LogChunk, Result, StoredProgress};
 use dtq_core::types::{QueueName, Record, TaskId, Timestamp};
@@ -39,9 +40,8 @@ pub(super) async fn queues(store: &RedisStore) -> Result<Vec<QueueName>> {
     command.arg(store.keys.queues());
     let names = reply::texts(store.router.run(OPERATION, &command).await?);
     let names = names.and_then(|names| names.iter().map(|name| QueueName::new(name).ok()).collect::<Option<Vec<_>>>());
-    let mut names = names.ok_or_else(|| store.router.corrupt(OPERATION, "the list of queues cannot be read"))?;
-    names.sort();
-    Ok(names)
+    let names = names.ok_or_else(|| store.router.corrupt(OPERATION, "the list of queues cannot be read"))?;
+    Ok(sorted_distinct(names))
 }
 
 /// Returns the queues that have ever had tasks on the nodes that reply.
@@ -53,9 +53,7 @@ pub(super) async fn reachable_queues(store: &RedisStore) -> Result<Vec<QueueName
             found => names.extend(found?),
         }
     }
-    names.sort();
-    names.dedup();
-    Ok(names)
+    Ok(sorted_distinct(names))
 }
 
 async fn queues_on(store: &RedisStore, node: Arc<Connections>) -> Result<Vec<QueueName>> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use async_trait::async_trait;
+use dtq_core::internal::sorted_distinct;
 use dtq_core::store::remote::{Request, encode_entry};
 use dtq_core::store::{AdvanceRequest, CancelStepsRequest, HistoryEntry, Replacement, Result, StepStore};
 use dtq_core::types::{NewTask, QueueName, TaskId};
@@ -21,7 +22,7 @@ impl StepStore for RedisStore {
         let (lease, tasks) = (&advance.lease, &advance.tasks);
         let Some(token) = Token::of(lease) else { return Ok(false) };
         let queue = lease.task_id.queue();
-        let others: BTreeSet<_> = tasks.iter().map(|task| &task.queue).filter(|other| *other != queue).collect();
+        let others = sorted_distinct(tasks.iter().map(|task| &task.queue).filter(|other| *other != queue));
         for other in &others {
             enqueue::index_queue_once(self, other).await?;
         }

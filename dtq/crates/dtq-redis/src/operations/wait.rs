@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use dtq_core::internal::{boxed, lock};
+use dtq_core::internal::{boxed, lock, sorted_distinct};
 use dtq_core::store::{ClaimKind, Result, StoreError, WaitRequest};
 use dtq_core::types::QueueName;
 use futures_util::future::select_all;
@@ -118,9 +118,8 @@ impl Waiters {
 
     /// Registers a waiting call with the watchers of these queues, unless they have buffered notifications. Starts the
     /// watchers that are missing.
-    fn register(&self, kind: ClaimKind, mut queues: Vec<QueueName>) -> Registration {
-        queues.sort();
-        queues.dedup();
+    fn register(&self, kind: ClaimKind, queues: Vec<QueueName>) -> Registration {
+        let queues = sorted_distinct(queues);
         let mut all = lock(&self.watchers);
         // A watcher removes itself when it stops, so a finished task here was dropped with its runtime.
         all.retain(|_, running| !running.task.is_finished());

@@ -4,7 +4,7 @@
 //! that match only after it has begun (see `Snapshot`), and find tasks that move to a part of the listing that it has
 //! already read (see `Passes`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -611,7 +611,7 @@ async fn store_time(tasks: &Tasks) -> Result<Timestamp, StoreError> {
 }
 
 /// Returns the names of the tasks that have the `batch` option.
-async fn batch_task_names(client: &Client) -> BTreeSet<String> {
+async fn batch_task_names(client: &Client) -> HashSet<String> {
     #[derive(Deserialize)]
     struct Definition {
         batch: bool,

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use dtq_core::build;
+use dtq_core::internal::sorted_distinct;
 use dtq_core::types::{NewTask, stored_secrets};
 
 use crate::client::overrides::Overrides;
@@ -129,9 +130,7 @@ impl Definition {
 
 /// Returns a sentence about a task name that is not among the names of the live workers, if there are any.
 pub fn unknown_task_hint(workers: &[dtq_core::types::WorkerInfo], task: &str) -> Option<String> {
-    let mut known: Vec<_> = workers.iter().flat_map(|worker| as_strs(&worker.tasks)).collect();
-    known.sort_unstable();
-    known.dedup();
+    let known = sorted_distinct(workers.iter().flat_map(|worker| as_strs(&worker.tasks)));
     if known.is_empty() || known.contains(&task) {
         return None;
     }

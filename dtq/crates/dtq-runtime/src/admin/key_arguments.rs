@@ -1,7 +1,7 @@
 //! The arguments from which a task builds its keys and its group. A stored task keeps its keys and its group, so
 //! neither a requeue nor a deployment may change what they are built from.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use dtq_core::internal::canonical;
 use dtq_core::types::Record;
@@ -14,7 +14,7 @@ use crate::registry::signature::Signature;
 use crate::task::keys::{self, ALL_ARGUMENTS};
 
 /// The canonical text of each argument.
-type Arguments = BTreeMap<String, Vec<u8>>;
+type Arguments = HashMap<String, Vec<u8>>;
 
 fn arguments(payload: &[u8]) -> Arguments {
     let values: BTreeMap<String, &RawValue> = serde_json::from_slice(payload).unwrap_or_default();

@@ -1,12 +1,12 @@
 //! Reads a selection of tasks from the store: one status after the other, and within a status one queue after the
 //! other.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use dtq_core::internal::boxed;
+use dtq_core::internal::{boxed, sorted_distinct};
 use dtq_core::store::{ListOrder, MAX_SCAN, StoreError, TaskPredicate, TaskQuery};
 use dtq_core::types::{ErrorKind, QueueName, QueueStats, Status, TaskSummary, Timestamp, buildable};
 use futures_util::future::BoxFuture;
@@ -73,7 +73,7 @@ pub struct Scan<'a> {
     /// Collects the queues whose cluster node is down. Without it, such a queue is an error.
     unavailable: Option<&'a mut Unavailable>,
     /// The known counts of queues. A status without tasks needs no call.
-    counts: BTreeMap<QueueName, QueueStats>,
+    counts: HashMap<QueueName, QueueStats>,
     /// The order of finished tasks.
     finished_order: ListOrder,
     /// A queue whose clock is behind this time is an error.
@@ -104,7 +104,7 @@ impl<'a> Scan<'a> {
             (named, _) => named.to_vec(),
         };
 
-        let queues = BTreeSet::from_iter(queues);
+        let queues = sorted_distinct(queues);
         let mut remaining = VecDeque::new();
         for (index, &status) in statuses.iter().enumerate() {
             if !statuses[..index].contains(&status) {
@@ -124,7 +124,7 @@ impl<'a> Scan<'a> {
             remaining,
             within: None,
             unavailable,
-            counts: BTreeMap::new(),
+            counts: HashMap::new(),
             finished_order: tasks.order,
             earliest_time: None,
         })
@@ -275,7 +275,7 @@ impl<'a> Scan<'a> {
 /// Options for pages that refresh themselves.
 impl Scan<'_> {
     /// Skips the statuses that have no tasks according to these recent counts.
-    pub fn with_counts(self, counts: BTreeMap<QueueName, QueueStats>) -> Self {
+    pub fn with_counts(self, counts: HashMap<QueueName, QueueStats>) -> Self {
         Self { counts, ..self }
     }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
 use dtq_core::internal::simulation::in_process;
-use dtq_core::internal::{backoff, boxed, lock};
+use dtq_core::internal::{backoff, boxed, lock, sorted_distinct};
 use dtq_core::store::{EventQuery, ReportQuery, Reported, Result, Store};
 use dtq_core::types::{Event, EventCursor, EventKind, QueueName, Record, Status, TaskId};
 use futures_util::FutureExt;
@@ -132,9 +132,7 @@ impl WatcherState {
     /// Returns the queues with waiters. When there are none, the reader ends.
     fn watched(&self) -> Vec<QueueName> {
         let mut state = lock(&self.state);
-        let mut queues: Vec<_> = state.waiters.keys().map(|id| id.queue().clone()).collect();
-        queues.sort();
-        queues.dedup();
+        let queues = sorted_distinct(state.waiters.keys().map(|id| id.queue().clone()));
         if queues.is_empty() {
             state.reader = None;
         }

@@ -1,8 +1,8 @@
 //! One queue: its counts, limits, keys, schedules and audit log.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
+use dtq_core::internal::sorted_distinct;
 use dtq_core::store::{AuditQuery, PruneReport, PruneRequest, QueueChange, QueueRequest, ScheduleQuery, StoreError};
 use dtq_core::types::{
     AuditEntry, Limit, LimitChanges, LimitOverrides, NameError, QueueLimits, QueueName, QueueStats, TaskId,
@@ -231,6 +231,6 @@ impl Queue {
     /// Returns [`StoreError::Name`] if the queue name is invalid, or another [`StoreError`] if the store fails.
     pub async fn find_by_key(&self, key: &str) -> Result<Vec<TaskId>, StoreError> {
         let by_name = self.client.store().find_by_key(self.name()?, key).await?.by_name();
-        Ok(Vec::from_iter(BTreeSet::from_iter(by_name.into_values().flatten())))
+        Ok(sorted_distinct(by_name.into_values().flatten()))
     }
 }

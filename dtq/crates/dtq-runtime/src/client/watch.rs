@@ -3,7 +3,7 @@
 //! A watcher reads the task's record after each of its events (`completion.rs`), and its reports for as long as it runs
 //! (`report_reader.rs`). It reads only when it is polled, so a slow consumer needs no buffer.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{HashSet, VecDeque};
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use dtq_core::build;
+use dtq_core::internal::sorted_distinct;
 use dtq_core::store::{FailureStage, HistoryCursor, HistoryEntry, ReportQuery, Reported, StepEnd, Store, StoreError};
 use dtq_core::types::{LogLine, Progress, Record, Status, StepRef, TaskId};
 use futures_util::stream::{self, BoxStream};
@@ -131,14 +132,14 @@ struct Watcher {
 struct Steps {
     /// The steps that have ended before this position are announced.
     ended: HistoryCursor,
-    unfinished: BTreeSet<(u32, TaskId)>,
+    unfinished: HashSet<(u32, TaskId)>,
 }
 
 impl Steps {
     /// Returns the steps that are new since the previous call.
     async fn read(&mut self, store: &dyn Store, workflow: &TaskId) -> Result<Vec<StepRef>, StoreError> {
         // A step that ends between these two reads is in both replies.
-        let unfinished = BTreeSet::from_iter(store.unfinished_steps(workflow).await?);
+        let unfinished = HashSet::from_iter(store.unfinished_steps(workflow).await?);
         let history = store.history(workflow, &self.ended).await?;
         let mut all = unfinished.clone();
         for (_, entry) in history.entries {
@@ -153,7 +154,7 @@ impl Steps {
         let mut steps = Vec::new();
         // All tasks of a step have the same name.
         let mut named: Option<(u32, String)> = None;
-        for (number, id) in all.difference(&self.unfinished) {
+        for (number, id) in sorted_distinct(all.difference(&self.unfinished)) {
             if named.as_ref().is_none_or(|(step, _)| step != number) {
                 named = store.get(id).await?.map(|record| (*number, record.task));
             }

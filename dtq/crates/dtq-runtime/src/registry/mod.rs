@@ -9,11 +9,12 @@ mod registration;
 pub mod signature;
 pub(crate) mod unknown_fields;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::panic::Location;
 use std::sync::Arc;
 
 use dtq_core::build;
+use dtq_core::internal::sorted_distinct;
 use dtq_core::schedule::RecurrenceError;
 use dtq_core::store::Strictest;
 use dtq_core::types::{
@@ -146,7 +147,7 @@ pub struct Registry {
     /// The names in `tasks` by alias.
     aliases: BTreeMap<&'static str, &'static str>,
     /// The limits of the queues that the program declares or configures.
-    queue_limits: BTreeMap<&'static str, DeclaredQueueLimits>,
+    queue_limits: HashMap<&'static str, DeclaredQueueLimits>,
     middleware: Arc<Middleware>,
     redaction: ErrorRedaction,
 }
@@ -285,14 +286,14 @@ impl Registry {
 
     /// Returns the queues of the tasks, and the declared queues that only calls can choose, sorted.
     pub fn queues(&self) -> Vec<QueueName> {
-        let named = BTreeSet::from_iter(linked::definitions().map(|def| def.queue));
+        let named: HashSet<_> = linked::definitions().map(|def| def.queue).collect();
         let only_for_calls = self.queue_limits.keys().copied().filter(|name| !named.contains(name));
         let names = self.iter().map(|task| task.def.queue).chain(only_for_calls);
-        Vec::from_iter(BTreeSet::from_iter(names.filter_map(|name| QueueName::new(name).ok())))
+        sorted_distinct(names.filter_map(|name| QueueName::new(name).ok()))
     }
 
     /// Returns the limits of the queues that the program declares, by name.
-    pub(crate) fn queue_limits(&self) -> &BTreeMap<&'static str, DeclaredQueueLimits> {
+    pub(crate) fn queue_limits(&self) -> &HashMap<&'static str, DeclaredQueueLimits> {
         &self.queue_limits
     }
 

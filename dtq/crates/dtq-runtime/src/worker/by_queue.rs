@@ -1,12 +1,11 @@
 //! Runs one loop for each queue. On a cluster, a loop that waits for its queue's node then delays no other queue.
 
-use std::collections::BTreeMap;
-
 use dtq_core::internal::boxed;
 use dtq_core::store::BATCH;
 use dtq_core::types::QueueName;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use hashlink::LinkedHashMap;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 /// Passes each item to the loop of its queue, which `run` starts. Returns when the items and all loops have ended.
@@ -15,7 +14,8 @@ pub(crate) async fn by_queue<T, F: Future<Output = ()> + Send>(
     queue_of: fn(&T) -> &QueueName,
     run: impl Fn(UnboundedReceiver<T>) -> F,
 ) {
-    let mut senders = BTreeMap::new();
+    // The loops end in the order in which the senders are dropped, which must be the same in each simulation.
+    let mut senders = LinkedHashMap::new();
     let mut loops = FuturesUnordered::new();
     let mut received = Vec::new();
 

@@ -5,10 +5,9 @@
 //! needs no transaction: once a workflow has succeeded, has started over or is gone, it never needs its earlier steps
 //! again.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use dtq_core::internal::join_boxed;
+use dtq_core::internal::{join_boxed, sorted_distinct};
 use dtq_core::store::{HistoryCursor, KeptStep, Result, Store};
 use dtq_core::types::{QueueName, Status, TaskId};
 
@@ -41,7 +40,7 @@ async fn check(store: &dyn Store, queue: &QueueName) -> Result<()> {
         if steps.is_empty() {
             return Ok(());
         }
-        let workflows: BTreeSet<_> = steps.iter().map(|step| step.workflow.clone()).collect();
+        let workflows = sorted_distinct(steps.iter().map(|step| step.workflow.clone()));
         for id in workflows {
             let first_needed = match first_needed_step(store, &id).await {
                 Ok(first_needed) => first_needed,

@@ -1,12 +1,11 @@
 //! Starts and stops a worker.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dtq_core::internal::simulation::in_process;
-use dtq_core::internal::{boxed, join_boxed, lock, suggest};
+use dtq_core::internal::{boxed, join_boxed, lock, sorted_distinct, suggest};
 use dtq_core::store::StoreError;
 use dtq_core::types::{DatabaseProblem, QueueName, WorkerId};
 use futures_util::future::join;
@@ -187,7 +186,7 @@ impl Worker {
 /// queues can share a setting, so only a queue that the program does not know is an error.
 fn keep_used_slots(config: &mut WorkerConfig, registry: &Registry, has_subscribers: bool) -> Result<(), String> {
     let served = config.queue_names();
-    let known = BTreeSet::from_iter(registry.queues().into_iter().chain(served.clone()));
+    let known = sorted_distinct(registry.queues().into_iter().chain(served.clone()));
     if let Some(unknown) = config.queue_slots.keys().find(|queue| !known.contains(*queue)) {
         let hint = suggest::hint(unknown.as_str(), &Vec::from_iter(known.iter().map(QueueName::as_str)));
         return Err(format!("queue {unknown:?} has slots, but no task names it, and it is not in `queues`: {hint}"));

@@ -1,14 +1,14 @@
 //! A worker without background loops, for tests. The caller decides when it claims, settles and renews.
 //! Attempts run the same code as in other workers.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
 
 use dtq_core::internal::simulation::in_process;
-use dtq_core::internal::{boxed, lock};
+use dtq_core::internal::{boxed, lock, sorted_distinct};
 use dtq_core::store::{
     BATCH, Claim, ClaimKind, ManifestPart, QueueManifest, Result, ScheduleQuery, SettleOutcome, Settlement, Store,
 };
@@ -47,7 +47,7 @@ pub(crate) async fn declare_for_producers(client: &Client, registry: &Registry) 
         Part::new("test", ManifestPart::Definitions(registry.definitions())).declare(&**client.store()).await?;
     }
     let bounded = registry.queue_limits().iter().filter(|(_, limits)| limits.max_depth.is_some());
-    for queue in bounded.filter_map(|(name, _)| name.parse().ok()).collect::<BTreeSet<QueueName>>() {
+    for queue in sorted_distinct(bounded.filter_map(|(name, _)| QueueName::new(name).ok())) {
         Part::for_tests(registry, &queue).declare(&**client.store()).await?;
     }
     Ok(())

@@ -3,7 +3,7 @@
 //! A deployment may change a running workflow's function, so the match need not be exact. For example, a step may get
 //! other options or an additional argument. The history stores a fingerprint of each argument instead of its value.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::fmt;
 use std::hash::Hasher;
 use std::time::Duration;
@@ -178,8 +178,8 @@ impl fmt::Display for Command {
 
 impl Invocation {
     pub(super) fn new(def: &TaskDef, tasks: &[NewTask], parts: Option<u32>) -> Self {
-        let mut args: BTreeMap<String, Fingerprint> = BTreeMap::new();
-        let mut secret_names = BTreeSet::new();
+        let mut args: HashMap<String, Fingerprint> = HashMap::new();
+        let mut secret_names = HashSet::new();
         for task in tasks {
             let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(&task.payload).unwrap_or_default();
             for (name, value) in fields {

@@ -1,6 +1,6 @@
 //! Searches the histories of the child workflows that have not succeeded, at any depth.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 
 use dtq_core::store::{HistoryCursor, Store, StoreError};
 use dtq_core::types::TaskId;
@@ -24,7 +24,7 @@ pub(super) async fn find(
     root: &Journal,
     condition: impl Fn(Option<&Journal>) -> bool,
 ) -> Result<Option<Descendant>, StoreError> {
-    let mut seen = BTreeSet::new();
+    let mut seen = HashSet::new();
     let mut unread = Vec::from_iter(unsuccessful_children(root));
     while let Some(id) = unread.pop() {
         let journal = read_journal(store, &id).await?;

@@ -3,7 +3,7 @@
 //! A future never completes by itself. The execution passes a value to one future, wakes it, and polls the function. So
 //! the function receives results one at a time, in an order that can be recorded, whatever combinators it uses.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::fmt;
 use std::mem::take;
 use std::panic::Location;
@@ -223,7 +223,7 @@ pub(super) struct Shared {
     /// The error of that future if it could not decode or decrypt the value.
     pub(super) rejection: Option<String>,
     /// The answer of [`Flow::patched`] for each name.
-    pub(super) patches: BTreeMap<String, bool>,
+    pub(super) patches: HashMap<String, bool>,
     /// The names of the patch markers in the activation that is being replayed.
     pub(super) recorded_markers: Vec<String>,
     /// A deprecated patch that the workflow has passed without a marker.

@@ -8,7 +8,7 @@
 //! is the same at first. When a requeue runs the step again, it gets a new `store_number`, so that the old task's
 //! outcome is not mistaken for the new one's.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::mem::take;
 use std::time::Duration;
 
@@ -982,7 +982,7 @@ impl Journal {
         steps.any(|tasks| !tasks.inline.is_empty() || tasks.ends.values().any(|end| end.status == Status::Cancelled))
     }
 
-    fn received_signals(&self) -> BTreeSet<Position> {
+    fn received_signals(&self) -> HashSet<Position> {
         self.activations.iter().filter_map(|activation| activation.received?.signal).collect()
     }
 

@@ -3,7 +3,7 @@
 //! Results are received in the order in which they occurred, by the store's clock, even if no worker ran at the time.
 //! But a timer fires only when no awaited signal is waiting, because sending that signal has already succeeded.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use dtq_core::types::Timestamp;
 
@@ -16,7 +16,7 @@ pub(super) struct Open {
     pub(super) future: FutureId,
     pub(super) recorded: Recorded,
     /// For a step: the [fingerprints](super::commands::call_fingerprint) of its calls.
-    pub(super) calls: BTreeSet<u64>,
+    pub(super) calls: HashSet<u64>,
 }
 
 #[derive(Default)]

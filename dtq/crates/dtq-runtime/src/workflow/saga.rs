@@ -269,13 +269,11 @@ impl Journal {
     }
 
     /// Groups the store's numbers of steps by how they are cancelled.
-    pub(super) fn by_cancel_mode(&self, steps: BTreeSet<Number>) -> BTreeMap<CancelMode, Vec<Number>> {
+    pub(super) fn by_cancel_mode(&self, steps: BTreeSet<Number>) -> Vec<(CancelMode, Vec<Number>)> {
         let awaited = self.awaited_results();
-        let mut groups = BTreeMap::<_, Vec<_>>::new();
-        for step in steps {
-            let mode = if awaited.contains_key(&step) { CancelMode::UnlessStarted } else { CancelMode::Normal };
-            groups.entry(mode).or_default().push(step);
-        }
+        let (needed, others) = steps.into_iter().partition::<Vec<_>, _>(|step| awaited.contains_key(step));
+        let mut groups = vec![(CancelMode::UnlessStarted, needed), (CancelMode::Normal, others)];
+        groups.retain(|(_, steps)| !steps.is_empty());
         groups
     }
 

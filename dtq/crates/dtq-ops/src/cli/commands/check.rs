@@ -1,7 +1,6 @@
 //! The `tasks --check` option: lists stored tasks that this program cannot run.
 
-use std::collections::BTreeSet;
-
+use dtq_core::internal::sorted_distinct;
 use dtq_core::store::StoreError;
 use dtq_core::types::QueueName;
 use dtq_runtime::client::Client;
@@ -48,7 +47,7 @@ pub(in crate::cli) async fn run(
         runtime: Runtime::new(0, Host::Check).map_err(CliError::failure)?,
     };
     let mut report = Report::default();
-    for queue in BTreeSet::from_iter(queues) {
+    for queue in sorted_distinct(queues) {
         checker.check_queue(&queue, &mut report).await?;
     }
 

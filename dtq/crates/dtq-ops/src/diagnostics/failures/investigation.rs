@@ -1,8 +1,9 @@
 //! Describes each error of a queue, looks for its cause, and decides whether it needs attention.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
+use dtq_core::internal::sorted_distinct;
 use dtq_core::store::StoreError;
 use dtq_core::types::{ErrorKind, Record, ScheduleOrigin, Status, StepKind, TaskSummary, Timestamp};
 use dtq_runtime::admin::TaskFilter;
@@ -60,14 +61,14 @@ struct Groups<'a> {
     /// The tasks of each group that is paused, or that fails while the others succeed.
     separate: BTreeMap<&'a str, Vec<&'a TaskSummary>>,
     /// The task names that succeed in most groups.
-    healthy_names: BTreeSet<&'a str>,
+    healthy_names: HashSet<&'a str>,
 }
 
 impl Investigation<'_> {
     pub(super) async fn recent_errors(&self, sample: &Sample) -> Result<Vec<CommonError>, StoreError> {
         let mut successes = RecentSuccesses::default();
         let groups = self.compare_groups(sample, &mut successes).await?;
-        let separate: BTreeSet<_> = groups.separate.values().flatten().map(|task| &task.id).collect();
+        let separate: HashSet<_> = groups.separate.values().flatten().map(|task| &task.id).collect();
         let common = by_error(sample.tasks.iter().filter(|task| !separate.contains(&task.id)));
         let of_groups = groups.separate.values().flat_map(|tasks| by_error(tasks.iter().copied()));
 
@@ -195,7 +196,7 @@ impl Investigation<'_> {
             unfinished_saga: None,
             names,
             group,
-            groups: BTreeSet::from_iter(tasks.iter().filter_map(|task| task.group.as_ref())).len() as u64,
+            groups: sorted_distinct(tasks.iter().filter_map(|task| task.group.as_ref())).len() as u64,
             steps: count(|task| task.is_step && !task.status.is_terminal()),
             failed_steps: count(|task| task.is_step && task.status.is_terminal()),
             tasks_behind: sample.behind(tasks).len() as u64 + queued.saturating_sub(unfinished),

@@ -4,7 +4,7 @@
 //! numbers of groups. Only the latest successes are known, so it counts the groups that have had tasks during the same
 //! time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use dtq_core::types::{ErrorKind, TaskSummary, Timestamp};
 
@@ -67,7 +67,7 @@ impl FailingGroup<'_> {
 /// succeed. `successes` are the latest ones of the same task name.
 pub(super) fn by_records<'a>(groups: &FailingGroups<'a>, successes: &[TaskSummary]) -> Option<Vec<&'a str>> {
     let start = successes.iter().filter_map(|task| task.finished_at).min()?;
-    let mut last_success = BTreeMap::new();
+    let mut last_success = HashMap::new();
     for task in successes {
         let last = last_success.entry(task.group.as_deref()).or_default();
         *last = task.finished_at.max(*last);

@@ -167,7 +167,7 @@ pub(super) fn names_of(tasks: &[&TaskSummary]) -> Vec<String> {
 
 /// The latest successes of the task names that are failing. They show which groups work, and whether retries succeed.
 #[derive(Default)]
-pub(super) struct RecentSuccesses(BTreeMap<String, Vec<TaskSummary>>);
+pub(super) struct RecentSuccesses(HashMap<String, Vec<TaskSummary>>);
 
 impl RecentSuccesses {
     /// Returns those with the name of a failing task, and reads them if necessary.

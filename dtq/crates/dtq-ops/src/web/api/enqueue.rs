@@ -1,6 +1,6 @@
 //! Routes that enqueue tasks.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::fmt;
 
 use axum::extract::State;
@@ -8,6 +8,7 @@ use axum::http::header::LOCATION;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
+use dtq_core::internal::sorted_distinct;
 use dtq_core::types::{Delay, Timestamp};
 use dtq_runtime::admin::enqueue_by_name::NamedCall;
 use dtq_runtime::client::named_options::{NamedOption, Trust};
@@ -228,7 +229,7 @@ async fn check_batch(
         check_start(site, call, now).map_err(at_task(index))?;
     }
 
-    let names = Vec::from_iter(calls.iter().map(|call| call.task.clone()).collect::<BTreeSet<_>>());
+    let names = sorted_distinct(calls.iter().map(|call| call.task.clone()));
     let found = read_each(&names, |name| site.definition(name)).await;
     let found = found.into_iter().collect::<Result<Vec<_>, _>>()?;
     let definitions: HashMap<_, _> = names.iter().zip(found).collect();

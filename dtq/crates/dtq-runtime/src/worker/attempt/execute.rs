@@ -12,13 +12,13 @@
 //!
 //! Rare paths are awaited through `boxed`, to keep the future of an ordinary attempt small.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use dtq_core::internal::simulation::in_process;
-use dtq_core::internal::{boxed, lock};
+use dtq_core::internal::{boxed, lock, sorted_distinct};
 use dtq_core::store::{AdvanceRequest, Settlement, ShortHistory, StoreError, Transition};
 use dtq_core::types::{Backoff, Delivery, ErrorKind, Failure, Lease, Metadata, Record, Status, StepKind, TaskId};
 use tokio::sync::mpsc;
@@ -610,8 +610,8 @@ impl Executor {
     /// Returns true if any of the tasks has a concurrency limit of 1 or a unique key.
     async fn is_exclusive_in_store(&self, ids: &[&TaskId], def: &TaskDef) -> Result<bool, StoreError> {
         let store = self.worker.store();
-        let mut by_queue = BTreeMap::new();
-        for queue in BTreeSet::from_iter(ids.iter().map(|id| id.queue())) {
+        let mut by_queue = HashMap::new();
+        for queue in sorted_distinct(ids.iter().map(|id| id.queue())) {
             let limits = store.limits(queue).await?;
             if limits.concurrency == Some(1)
                 || limits.tasks.iter().any(|limit| def.has_name(&limit.task) && limit.concurrency().bound() == Some(1))

@@ -1,6 +1,6 @@
 //! Starts the runs of schedules that are due, and computes the next run.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt::Display;
 use std::sync::Mutex;
 
@@ -139,7 +139,7 @@ async fn follow_up(store: &dyn Store, due: &DueSchedule, missed: u32, outcome: R
 /// Ends the backoff of a workflow's steps, and of those of its children. Their retries stand in for the run that was
 /// skipped, so the schedule works again within one interval after an outage.
 async fn retry_steps_now(store: &dyn Store, workflow: TaskId) -> Result<(), StoreError> {
-    let mut seen = BTreeSet::new();
+    let mut seen = HashSet::new();
     let mut workflows = vec![workflow];
     while seen.len() < MAX_CHECKED_STEPS
         && let Some(workflow) = workflows.pop()

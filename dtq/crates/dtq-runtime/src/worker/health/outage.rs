@@ -1,7 +1,7 @@
 //! Logs one line when the store fails and one when it works again, and computes the pauses between retries.
 //! Repeated short outages are logged at most once a minute.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ struct State {
     /// The logged reasons of this outage, the latest one last.
     logged: Vec<Reason>,
     /// The cluster nodes and subscribers whose failure was logged in this outage.
-    sources: BTreeSet<String>,
+    sources: HashSet<String>,
     /// When an outage was last logged.
     logged_at: Option<Instant>,
     /// When the last outage ended, logged or not.

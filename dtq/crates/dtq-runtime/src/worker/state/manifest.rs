@@ -8,18 +8,19 @@
 //! per queue, so the first claim that delivers such a task has ignored its limits. The worker then declares them in
 //! that queue too, and releases the task to be claimed again.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::hash::Hasher;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, OnceLock};
 
-use dtq_core::internal::{join_boxed, lock};
+use dtq_core::internal::{join_boxed, lock, sorted_distinct};
 use dtq_core::store::{
     ClaimReply, Declaration, DeclareOutcome, DeclaredLimits, ManifestPart, QueueManifest, Result, Settlement, Store,
     Transition,
 };
 use dtq_core::types::{Delivery, GroupLimits, QueueName, ScheduleId, Timestamp};
 use fnv::FnvHasher;
+use hashlink::LinkedHashMap;
 
 use crate::registry::Registry;
 use crate::task::definition::TaskDef;
@@ -31,21 +32,21 @@ pub(crate) struct Manifest {
     pub(crate) hash: String,
     pub(crate) definitions: Part,
     /// The queues that the worker claims from.
-    pub(crate) queues: BTreeMap<QueueName, Part>,
+    pub(crate) queues: LinkedHashMap<QueueName, Part>,
     /// For each of these queues, the limits of the tasks that belong in other queues. They are declared only once the
     /// queue has delivered such a task.
-    pub(crate) strays: BTreeMap<QueueName, Part>,
+    pub(crate) strays: LinkedHashMap<QueueName, Part>,
 }
 
 impl Manifest {
     pub(crate) fn new(registry: &Registry, names: &[QueueName]) -> Self {
         let definitions = registry.definitions();
         let all_schedules = registry.schedules();
-        let mut queues = BTreeMap::new();
-        for queue in names {
+        let mut queues = Vec::new();
+        for queue in sorted_distinct(names) {
             let schedules = all_schedules.iter().filter(|spec| spec.id.queue() == queue).cloned().collect();
             let manifest = QueueManifest { schedules, ..limits_in(registry, queue) };
-            queues.insert(queue.clone(), ManifestPart::Queue(manifest));
+            queues.push((queue.clone(), ManifestPart::Queue(manifest)));
         }
 
         // The format need not be stable: if equal manifests get two hashes, the store only asks for both.

@@ -5,7 +5,6 @@
 //! keeps its slot until it returns, but another function may start in its place. A worker claims nothing while hanging
 //! functions use all slots.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,6 +13,7 @@ use std::time::Duration;
 use dtq_core::internal::boxed;
 use dtq_core::internal::simulation::in_process;
 use dtq_core::types::{Metadata, QueueName};
+use hashlink::LinkedHashMap;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -33,7 +33,7 @@ const HANG_THRESHOLD: Duration = Duration::from_secs(1);
 pub(crate) struct SlotPools {
     /// For the subscribers, and for the queues without slots of their own.
     pub(crate) shared: Arc<Slots>,
-    own: BTreeMap<QueueName, Arc<Slots>>,
+    own: LinkedHashMap<QueueName, Arc<Slots>>,
 }
 
 impl SlotPools {

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtq_core::internal::times;
+use dtq_core::internal::{sorted_distinct, times};
 use dtq_core::store::{
     AdvanceRequest, CancelMode, CancelStepsRequest, History, HistoryCursor, HistoryEntry, Milestone, Replacement,
     Store, StoreError, Suspension,
@@ -590,9 +590,9 @@ impl Attempt<'_> {
     }
 
     fn report_unread_signals(&self, journal: &Journal) {
-        let names: BTreeSet<_> = journal.unread_signals().map(|(_, signal)| signal.name.as_str()).collect();
+        let names = sorted_distinct(journal.unread_signals().map(|(_, signal)| signal.name.as_str()));
         if !names.is_empty() {
-            let names = Vec::from_iter(names).join(", ");
+            let names = names.join(", ");
             tracing::warn!(
                 signals = names,
                 count = journal.unread_signals().count(),

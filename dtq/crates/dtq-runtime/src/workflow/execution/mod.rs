@@ -14,7 +14,7 @@ mod ending;
 mod output;
 mod replay;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::mem::take;
 
 use bytes::Bytes;
@@ -79,7 +79,7 @@ pub(super) struct Execution {
     /// The steps whose futures were dropped.
     abandoned: BTreeSet<Number>,
     /// The losers and the unfinished child workflows that the function has dropped, each with its [`Open::calls`].
-    undone_calls: BTreeMap<Number, BTreeSet<u64>>,
+    undone_calls: HashMap<Number, HashSet<u64>>,
     /// For each call, the latest step that has made it.
     latest_steps: HashMap<u64, Number>,
     /// Pairs of steps that share a call, and of which one has a compensation.
@@ -107,7 +107,7 @@ impl Execution {
             activations: 0,
             pending: BTreeMap::new(),
             abandoned: BTreeSet::new(),
-            undone_calls: BTreeMap::new(),
+            undone_calls: HashMap::new(),
             latest_steps: HashMap::new(),
             equal_steps: BTreeSet::new(),
             failed_steps: BTreeSet::new(),
@@ -398,7 +398,7 @@ impl Execution {
         if issued.has_future() {
             // An inline step has no compensation, and its arguments may be large.
             let queued = if issued.runs_inline() { &[][..] } else { &issued.tasks };
-            let calls: BTreeSet<_> = queued.iter().map(call_fingerprint).collect();
+            let calls: HashSet<_> = queued.iter().map(call_fingerprint).collect();
             for earlier in calls.iter().filter_map(|&call| self.latest_steps.insert(call, number)) {
                 if recorded.cleanup.is_some() || self.journal.saga.cleanups.contains_key(&earlier) {
                     self.equal_steps.insert((earlier, number));

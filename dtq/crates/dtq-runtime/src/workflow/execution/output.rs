@@ -129,7 +129,8 @@ impl Execution {
         calls
     }
 
-    /// Returns the dropped steps that share a call with an open one. Undoing them could undo the work of both.
+    /// Returns the dropped steps that share a call with an open one, in arbitrary order. Undoing them could undo the
+    /// work of both.
     fn repeated_steps(&self, open: &Open) -> impl Iterator<Item = &Number> {
         self.undone_calls.iter().filter(|(_, undone)| !undone.is_disjoint(&open.calls)).map(|(step, _)| step)
     }

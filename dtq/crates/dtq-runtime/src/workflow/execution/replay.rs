@@ -8,6 +8,7 @@
 //! if its commands happen to match, because it would continue in the old branch, which the new version could not
 //! replay.
 
+use dtq_core::internal::sorted_distinct;
 use dtq_core::types::Timestamp;
 
 use super::{Execution, OfferOutcome};
@@ -183,7 +184,7 @@ impl Execution {
     fn describe_unapplied_patches(&self) -> String {
         let shared = self.function.flow.shared();
         let unapplied = shared.patches.iter().filter(|(_, is_patched)| !**is_patched);
-        let names: Vec<_> = unapplied.map(|(name, _)| format!("`{name}`")).collect();
+        let names = sorted_distinct(unapplied.map(|(name, _)| format!("`{name}`")));
         if names.is_empty() {
             return String::new();
         }

@@ -7,17 +7,18 @@
 
 pub(super) mod events;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::hash::Hasher;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dtq_core::build;
-use dtq_core::internal::codec;
+use dtq_core::internal::{codec, sorted_distinct};
 use dtq_core::store::{SuspensionKind, Transition};
 use dtq_core::types::{ErrorKind, Failure, NewTask, StepRef, TaskId, Timestamp};
 use events::{InlineEntry, InlineEvent, InlineState, Key};
 use fnv::FnvHasher;
+use hashlink::LinkedHashMap;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -34,7 +35,8 @@ const MAX_STARTS: u32 = 1000;
 pub(super) struct InlineSteps {
     workflow: Context,
     pub(super) host: Arc<dyn InlineHost>,
-    running: BTreeMap<TaskId, Running>,
+    /// In the order of their starts, which is also that of their cancellations.
+    running: LinkedHashMap<TaskId, Running>,
     sender: mpsc::UnboundedSender<InlineEnd>,
     receiver: mpsc::UnboundedReceiver<InlineEnd>,
     /// The attempts that have ended, and that no execution has recorded yet.
@@ -108,7 +110,7 @@ impl InlineSteps {
     pub(super) async fn recover(&self, execution: &mut Execution) {
         let Journal { tasks, now, .. } = &execution.journal;
         let parts = tasks.values().flat_map(|tasks| tasks.running_inline.iter().map(move |&part| (tasks, part)));
-        let lost = BTreeMap::from_iter(parts.map(|(tasks, part)| ((tasks.store_number, part), tasks.task.clone())));
+        let lost = sorted_distinct(parts.map(|(tasks, part)| ((tasks.store_number, part), tasks.task.clone())));
         let at = now.as_millis();
         for (step, task) in lost {
             // This is an empty first line, which discards those of the lost attempt.

@@ -1,6 +1,6 @@
 //! Tasks: which tasks match a filter?
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use dtq_core::build;
 use dtq_core::store::CheckedChanges;
@@ -75,7 +75,7 @@ fn queues<'a>(visit: &'a Visit, filter: &'a TaskFilter) -> impl Iterator<Item = 
 
 /// Reads a page of tasks.
 async fn list(visit: &Visit, filter: &TaskFilter) -> Result<TaskPage, HttpError> {
-    let counts: BTreeMap<_, _> = queues(visit, filter).map(|queue| (queue.name.clone(), queue.stats)).collect();
+    let counts: HashMap<_, _> = queues(visit, filter).map(|queue| (queue.name.clone(), queue.stats)).collect();
     if counts.is_empty() {
         return Ok(build!(TaskPage { tasks: Vec::new(), next: None, incomplete: false }));
     }

@@ -5,12 +5,12 @@ mod history;
 mod json;
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 
 use axum::http::HeaderMap;
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
 use dtq_core::build;
+use dtq_core::internal::sorted_distinct;
 use dtq_core::store::{ActionOutcome, StoreError};
 use dtq_core::types::stored_secrets::redact;
 use dtq_core::types::{ErrorKind, Metadata, Record, Status, Timestamp};
@@ -332,7 +332,7 @@ fn is_unfinished_cleanup(event: &HistoryEvent) -> bool {
 fn signal_form(form: Form<'_>, task: &Record, history: &WorkflowHistory) -> Markup {
     let waits = history.events.iter().filter(|event| event.kind == HistoryEventKind::Signal);
     let waits = waits.filter(|event| event.state == HistoryEventState::Open);
-    let awaited: BTreeSet<_> = waits.map(|event| &event.name).take(MAX_SUGGESTIONS).collect();
+    let awaited = sorted_distinct(waits.map(|event| &event.name).take(MAX_SUGGESTIONS));
     // With a default among several, a hasty visitor could approve what they meant to reject.
     let only = if awaited.len() == 1 { awaited.first() } else { None };
     let inputs = html! {
