@@ -212,7 +212,7 @@ end
 
 local SCHEDULE = {
   revision = MILLIS, since = MILLIS, next = MILLIS, last = MILLIS, runs = MILLIS, skipped = MILLIS,
-  declared_until = MILLIS, paused = FLAG, skips_overlaps = FLAG, undeclared = FLAG, last_task = is_id,
+  declared_until = MILLIS, paused = FLAG, undeclared = FLAG, last_task = is_id,
 }
 
 -- Returns the state of a schedule, and its definition.
@@ -220,9 +220,8 @@ function parse.schedule(text)
   local state, definition = decode(text, SCHEDULE)
   if not state or not definition then return nil end
   local has_numbers = state.revision and state.since and state.runs and state.skipped
-  local has_flags = state.paused ~= nil and state.skips_overlaps ~= nil
   local has_origin = state.origin == 'client' or (state.origin == 'code' and state.declared_until)
-  if has_numbers and has_flags and has_origin then return state, definition end
+  if has_numbers and has_origin and state.paused ~= nil then return state, definition end
 end
 
 local function is_rate(rate)

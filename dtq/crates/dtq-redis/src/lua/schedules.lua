@@ -7,7 +7,7 @@
 --                 since       if `next` is absent, it is the first run after this time
 --                 next, last  times of the next run (absent: to be computed) and of the latest one
 --                 last_task   id of the latest task
---                 runs, skipped, skips_overlaps
+--                 runs, skipped
 --               only for `code`:
 --                 declared_until   when its latest declaration expires
 --                 undeclared       true once a claim has found that declaration expired
@@ -75,9 +75,9 @@ local function signature(definition)
   return string.match(definition, '^[^\n]*')
 end
 
--- Returns whether a schedule already has this overlap policy and this definition.
-function schedules.is_defined_as(schedule, skips_overlaps, definition)
-  return schedule.skips_overlaps == skips_overlaps and signature(schedule.definition) == signature(definition)
+-- Returns whether a schedule already has this definition.
+function schedules.is_defined_as(schedule, definition)
+  return signature(schedule.definition) == signature(definition)
 end
 
 -- Returns whether a later run of a task's schedule supersedes its retries.
@@ -102,12 +102,9 @@ end
 
 -- Adds a name to the listing, and returns a new schedule, which the caller restarts and writes. Its revision is the
 -- time instead of 1, because a worker may still compute the next run of a removed schedule with the same name.
-function schedules.new(q, name, origin, skips_overlaps, definition)
+function schedules.new(q, name, origin, definition)
   redis.call('ZADD', q.root .. 'schedules:names', 0, name)
-  return {
-    revision = q.now, origin = origin, paused = false, runs = 0, skipped = 0, skips_overlaps = skips_overlaps,
-    definition = definition,
-  }
+  return { revision = q.now, origin = origin, paused = false, runs = 0, skipped = 0, definition = definition }
 end
 
 -- Returns the time up to which all runs have been handled. A change continues from there, so that it drops no run that

@@ -63,7 +63,6 @@ pub(super) fn attach(request: &mut Request, spec: &ScheduleSpec) -> Value {
     json!({
         "name": spec.id.name(),
         "spec": schedule_text::write(spec),
-        "skips_overlaps": spec.overlap == OverlapPolicy::Skip,
         "payload": request.attach(spec.payload.clone()),
     })
 }

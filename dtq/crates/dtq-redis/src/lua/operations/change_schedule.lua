@@ -7,22 +7,22 @@ local protocol = require('protocol')
 local queue = require('queue')
 local schedules = require('schedules')
 
--- A function for each action. It returns `changed`, `unchanged`, or the reply that refuses the action. `wanted` has the
--- `definition` and `skips_overlaps` of a schedule to add or change.
+-- A function for each action. It returns `changed`, `unchanged`, or the reply that refuses the action. `definition` is
+-- that of a schedule to add or change.
 local actions = {}
 
 -- Returns whether a client has already defined a schedule as the request does.
-local function is_as_wanted(schedule, wanted)
-  return schedule.origin == 'client' and schedules.is_defined_as(schedule, wanted.skips_overlaps, wanted.definition)
+local function is_as_wanted(schedule, definition)
+  return schedule.origin == 'client' and schedules.is_defined_as(schedule, definition)
 end
 
 -- Adds a schedule. It replaces an `old` one that no worker declares any more, and keeps its pause.
-function actions.add(q, name, old, wanted)
+function actions.add(q, name, old, definition)
   if old then
-    if is_as_wanted(old, wanted) then return 'unchanged' end
+    if is_as_wanted(old, definition) then return 'unchanged' end
     if old.origin == 'client' or schedules.is_declared(q, old) then return 'exists' end
   end
-  local schedule = schedules.new(q, name, 'client', wanted.skips_overlaps, wanted.definition)
+  local schedule = schedules.new(q, name, 'client', definition)
   if old then schedule.paused = old.paused end
   schedules.restart(q, name, schedule, q.now)
   schedules.write(q, name, schedule)
@@ -30,13 +30,12 @@ function actions.add(q, name, old, wanted)
 end
 
 -- Replaces the definition of a schedule. One that no worker declares any more belongs to the clients from then on.
-function actions.change(q, name, schedule, wanted)
+function actions.change(q, name, schedule, definition)
   if schedules.is_declared(q, schedule) then return 'in_code' end
-  if is_as_wanted(schedule, wanted) then return 'unchanged' end
+  if is_as_wanted(schedule, definition) then return 'unchanged' end
   schedule.origin = 'client'
   schedule.undeclared = nil
-  schedule.skips_overlaps = wanted.skips_overlaps
-  schedule.definition = wanted.definition
+  schedule.definition = definition
   schedules.restart(q, name, schedule, schedules.handled_until(q, schedule))
   schedules.write(q, name, schedule)
   return 'changed'
@@ -76,11 +75,8 @@ return protocol.operation(function(q, request, attachments)
   local applies_without_schedule = action == 'add' or (action == 'remove' and is_damaged)
   if not schedule and not applies_without_schedule then return 'not_found' end
 
-  local wanted = request.schedule and {
-    definition = schedules.definition(request.schedule, attachments),
-    skips_overlaps = request.schedule.skips_overlaps,
-  }
-  local outcome = actions[action](q, request.name, schedule, wanted)
+  local definition = request.schedule and schedules.definition(request.schedule, attachments)
+  local outcome = actions[action](q, request.name, schedule, definition)
   if outcome == 'unchanged' then return 'done' end
   if outcome ~= 'changed' then return outcome end
 

@@ -6,7 +6,7 @@
 --          definitions   their JSON by task name
 --        or for one queue:
 --          limits        see ../declared_limits.lua
---          schedules     a list of `{ name, skips_overlaps, spec, payload (attached) }`
+--          schedules     a list of `{ name, spec, payload (attached) }`
 -- Reply    now, has_created_schedule, and outcomes: a `DeclareOutcome` for each schedule
 --
 --   definitions   hash, by task name
@@ -29,13 +29,13 @@ local function declare_definitions(q, definitions, try_declare)
 end
 
 -- Returns the outcome, and whether the schedule is new.
-local function declare_schedule(q, name, skips_overlaps, definition)
+local function declare_schedule(q, name, definition)
   local schedule = schedules.read(q, name)
   if schedule and schedule.origin ~= 'code' then return 'taken' end
-  local differs = schedule and not schedules.is_defined_as(schedule, skips_overlaps, definition)
+  local differs = schedule and not schedules.is_defined_as(schedule, definition)
   local is_new = not schedule
   if is_new then
-    schedule = schedules.new(q, name, 'code', skips_overlaps, definition)
+    schedule = schedules.new(q, name, 'code', definition)
     schedules.restart(q, name, schedule, q.now)
   elseif differs then
     schedules.restart(q, name, schedule, schedules.handled_until(q, schedule))
@@ -45,7 +45,6 @@ local function declare_schedule(q, name, skips_overlaps, definition)
     if not schedule.paused then next_check = schedule.next or q.now end
     due.set_schedule(q, name, next_check)
   end
-  schedule.skips_overlaps = skips_overlaps
   schedule.definition = definition -- This also repairs a damaged payload.
   schedule.undeclared = nil
   schedule.declared_until = math.max(schedule.declared_until or 0, q.now + manifest.TTL)
@@ -71,7 +70,7 @@ return protocol.operation(function(q, request, attachments)
     q.schedule_name = one.name
     local outcome, is_new = 'outdated', false
     if try_declare('schedule ' .. one.name, one.spec) then
-      outcome, is_new = declare_schedule(q, one.name, one.skips_overlaps, schedules.definition(one, attachments))
+      outcome, is_new = declare_schedule(q, one.name, schedules.definition(one, attachments))
     end
     reply.outcomes[i] = outcome
     reply.has_created_schedule = reply.has_created_schedule or is_new

@@ -1,6 +1,6 @@
 -- run_schedules.lua: enqueues the tasks of due runs, and stores the times of the next ones. See `ScheduleRun`.
--- Request  runs, each with name, revision, from, next, latest, missed, count (of tasks), task and payload (attached)
---          unless the count is 0, and audit if a person asked for the run
+-- Request  runs, each with name, revision, from, next, latest, missed, skips_overlaps, count (of tasks), task and
+--          payload (attached) unless the count is 0, and audit if a person asked for the run
 -- Reply    outcomes: for each run `applied` with the ids of its tasks, `skipped` (the last task is unfinished), or
 --          `stale`
 
@@ -81,7 +81,7 @@ local function resolve_overlap(q, schedule, request, previous)
 
   local would_pile_up = is_replaceable and is_throttled(q, schedule, previous)
   if is_manual(request) then return 'overlap' end
-  if schedule.skips_overlaps or would_pile_up then return 'skip' end
+  if request.skips_overlaps or would_pile_up then return 'skip' end
   return 'overlap'
 end
 
