@@ -133,7 +133,7 @@ async fn the_next_attempt_takes_it_from_one_that_lost_its_lease(w: &World) {
     assert_eq!(begin(w, &next, "k").await, done("1"));
 }
 
-async fn an_attempt_that_lost_its_lease_ends_nothing_even_if_it_was_not_reclaimed(w: &World) {
+async fn an_attempt_whose_task_was_reclaimed_ends_nothing_even_before_the_next_starts(w: &World) {
     let lost = w.running(task("a")).await;
     begin(w, &lost, "k").await;
     w.advance(LEASE + SECOND);
@@ -245,7 +245,7 @@ on_all_stores! {
     a_dropped_call_cannot_end_a_later_call_of_the_same_attempt,
     an_end_that_is_sent_twice_is_one,
     the_next_attempt_takes_it_from_one_that_lost_its_lease,
-    an_attempt_that_lost_its_lease_ends_nothing_even_if_it_was_not_reclaimed,
+    an_attempt_whose_task_was_reclaimed_ends_nothing_even_before_the_next_starts,
     an_attempt_that_was_settled_is_at_nothing,
     a_snoozed_attempt_that_continues_is_another_owner,
     a_claim_of_no_tasks_frees_the_key_of_a_lost_attempt,
