@@ -1,7 +1,5 @@
 //! Actions on tasks that are selected by id.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use dtq_core::store::{ActionOutcome, ActionRequest, RequeueFrom, RequeueMode, StoreError, TaskAction};
 use dtq_core::types::TaskId;
@@ -78,7 +76,7 @@ pub struct Requeue {
     ids: Vec<TaskId>,
     from: RequeueFrom,
     payload: Option<Bytes>,
-    modes: BTreeSet<RequeueMode>,
+    modes: Vec<RequeueMode>,
     force: bool,
     /// The tasks of the program. The default is the linked ones.
     registry: Option<Registry>,
@@ -107,7 +105,7 @@ impl Requeue {
     /// with an idempotency key and no compensation does not run again while a succeeded task owns that key. If the
     /// workflow has started any task, the restart needs [`force`](Requeue::force).
     pub fn restart(mut self) -> Self {
-        self.modes.insert(RequeueMode::Restart);
+        self.modes.push(RequeueMode::Restart);
         self
     }
 
@@ -115,7 +113,7 @@ impl Requeue {
     /// [compensations](crate::Step#sagas) and final steps that it has left, such as after a forced cancellation, and no
     /// other step. If a child workflow has some left too, the requeue is refused and names that child.
     pub fn cancel(mut self) -> Self {
-        self.modes.insert(RequeueMode::Cancel);
+        self.modes.push(RequeueMode::Cancel);
         self
     }
 
@@ -125,7 +123,7 @@ impl Requeue {
     ///
     /// For any other task, the outcome is [`ActionOutcome::CannotContinue`].
     pub fn skip_failed(mut self) -> Self {
-        self.modes.insert(RequeueMode::SkipFailed);
+        self.modes.push(RequeueMode::SkipFailed);
         self
     }
 
@@ -156,10 +154,10 @@ impl Requeue {
     /// [arguments](Requeue::arguments) are invalid and nothing was requeued. A task that cannot be requeued is not an
     /// error: check its [`ActionOutcome`].
     pub async fn send(self, reason: impl Into<String>) -> Result<Vec<ActionOutcome>, RequeueError> {
-        if self.modes.len() > 1 {
+        let mode = self.modes.first().copied().unwrap_or(RequeueMode::Continue);
+        if self.modes.iter().any(|&other| other != mode) {
             return Err(RequeueError::ConflictingOptions);
         }
-        let mode = self.modes.first().copied().unwrap_or(RequeueMode::Continue);
         let reason = reason.into();
         let payloads = self.payloads().await?;
         let mut outcomes = Vec::with_capacity(self.ids.len());
@@ -272,7 +270,7 @@ impl Client {
             ids,
             from: RequeueFrom::Unsuccessful,
             payload: None,
-            modes: BTreeSet::new(),
+            modes: Vec::new(),
             force: false,
             registry: None,
         }
