@@ -40,26 +40,25 @@ pub(crate) fn check(body: &Group, errors: &mut Errors) {
 
 /// Reports a task that should be a workflow, because it enqueues another task and waits for its result.
 pub(crate) fn check_plain_task(body: &Group, errors: &mut Errors) {
-    let mut calls = Vec::new();
-    find_awaited_calls(body, &mut calls);
-    let enqueues = calls.iter().any(|name| ["enqueue", "enqueue_many", "enqueue_all"].iter().any(|own| name == own));
-    if enqueues && let Some(wait) = calls.iter().find(|name| *name == "result") {
-        errors.at(wait, WAITS_FOR_TASK);
+    if let Some(wait) = find_wait(body, &mut false) {
+        errors.at(&wait, WAITS_FOR_TASK);
     }
 }
 
-/// Finds the names of the functions and methods whose results are awaited.
-fn find_awaited_calls(group: &Group, calls: &mut Vec<Ident>) {
+/// Finds a `.result(timeout)` that follows an enqueue. It need not be awaited there, because it may be joined with others.
+fn find_wait(group: &Group, has_enqueued: &mut bool) -> Option<Ident> {
     let tokens = Vec::from_iter(group.stream());
-    for index in 0..tokens.len() {
-        match &tokens[index..] {
-            [TokenTree::Ident(name), TokenTree::Group(_), rest @ ..] if is_followed_by_await(rest) => {
-                calls.push(name.clone());
-            }
-            [TokenTree::Group(inner), ..] => find_awaited_calls(inner, calls),
-            _ => {}
+    (0..tokens.len()).find_map(|index| match &tokens[index..] {
+        [TokenTree::Ident(name), ..] => {
+            *has_enqueued |= ["enqueue", "enqueue_many", "enqueue_all"].iter().any(|own| name == own);
+            None
         }
-    }
+        [dot, TokenTree::Ident(name), TokenTree::Group(timeout), ..] if is(dot, '.') && name == "result" => {
+            (*has_enqueued && !timeout.stream().is_empty()).then(|| name.clone())
+        }
+        [TokenTree::Group(inner), ..] => find_wait(inner, has_enqueued),
+        _ => None,
+    })
 }
 
 /// `awaits_all`: the group has the arguments of one of the [`AWAITING_MACROS`].
@@ -216,6 +215,21 @@ mod tests {
         ] {
             let mut errors = Errors::default();
             check(&Group::new(Delimiter::Brace, code.parse().unwrap()), &mut errors);
+            assert_eq!(errors.count(), expected, "{code}");
+        }
+    }
+
+    #[test]
+    fn a_plain_task_must_not_wait_for_a_task_that_it_has_enqueued() {
+        for (code, expected) in [
+            ("a::enqueue().await?.result(t).await", 1),
+            ("let (a, b) = try_join!(a::enqueue(), b::enqueue())?; try_join!(a.result(t), b.result(t))", 1),
+            ("join_all(a::enqueue_many(ids).await?.iter().map(|one| one.result(t))).await", 1),
+            ("api.job(id).result(t).await?; a::enqueue().await", 0),
+            ("a::enqueue().await?; api.job(id).result().await", 0),
+        ] {
+            let mut errors = Errors::default();
+            check_plain_task(&Group::new(Delimiter::Brace, code.parse().unwrap()), &mut errors);
             assert_eq!(errors.count(), expected, "{code}");
         }
     }
