@@ -117,17 +117,22 @@ async fn an_error_inside_the_database_names_its_operation_queue_and_task() {
     let w = World::postgres().await.through(&url_of(&server, "jobs"), PostgresOptions::default());
     let delivery = w.running(task("charge")).await;
     let id = delivery.lease.task_id.clone();
+    let queued = w.enqueue(task("refund")).await;
     admin.run("ALTER TABLE dtq.tasks ADD CONSTRAINT broken CHECK (false) NOT VALID");
 
     let tasks = vec![task("refund").payload(r#"{"card":"secret"}"#).build(), task("notify").build()];
     let error = w.store().enqueue(tasks).await.unwrap_err().to_string();
     assert!(error.starts_with("enqueue: ") && !error.contains("secret"), "{error}");
-    assert_has(error, "\"broken\" (queue default, task refund and 1 more, in insert_tasks line ");
+    assert_has(error, "\"broken\" (queue default, task refund or another in its batch, in insert_tasks line ");
 
     let settlement = Settlement { delivery, transition: Transition::Release };
     let error = w.store().settle(vec![settlement]).await.unwrap_err().to_string();
     assert!(error.starts_with("settle: "), "{error}");
     assert_has(error, &format!("(queue default, task {id}, in save line "));
+
+    let changes = dtq::admin::TaskChanges::new().priority(9);
+    let error = w.client().change(&queued, changes, "").await.unwrap_err().to_string();
+    assert_has(error, &format!("(queue default, task {queued}, in "));
 }
 
 #[tokio::test]

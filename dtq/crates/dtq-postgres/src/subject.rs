@@ -1,29 +1,35 @@
 //! Finds the tasks that a request concerns, for the message of its error.
 
 use dtq_core::types::TaskId;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
-/// Names the first task of a request, as in `task high:5-1700000000000-17 and 2 more`. A task that has no id yet is
-/// given by its name.
+/// Names the task of a request. A task that has no id yet is given by its name. One statement handles a whole batch, so
+/// the server does not say which of several tasks has caused an error.
 pub(crate) fn tasks_of(request: &Value) -> Option<String> {
     let mut tasks = Vec::new();
     find_tasks(request, &mut tasks);
-    match tasks.as_slice() {
-        [] => None,
-        [only] => Some(format!("task {only}")),
-        [first, others @ ..] => Some(format!("task {first} and {} more", others.len())),
-    }
+    let first = tasks.first()?;
+    let others = if tasks.iter().all(|task| task == first) { "" } else { " or another in its batch" };
+    Some(format!("task {first}{others}"))
 }
 
 fn find_tasks<'a>(value: &'a Value, tasks: &mut Vec<&'a str>) {
     match value {
         Value::String(id) if id.parse::<TaskId>().is_ok() => tasks.push(id),
-        // Only a new task has both a name and a priority.
-        Value::Object(task) if task.contains_key("name") && task.contains_key("priority") => {
+        Value::Object(task) if is_new_task(task) => {
             tasks.extend(task["name"].as_str());
         }
-        Value::Object(fields) => fields.values().for_each(|field| find_tasks(field, tasks)),
+        Value::Object(fields) => {
+            // A claim lists the tasks that its worker is already running, but does not change them.
+            let fields = fields.iter().filter(|(name, _)| *name != "owned_leases");
+            fields.for_each(|(_, field)| find_tasks(field, tasks));
+        }
         Value::Array(items) => items.iter().for_each(|item| find_tasks(item, tasks)),
         _ => {}
     }
+}
+
+/// An action has a name too, and may have a priority.
+fn is_new_task(fields: &Map<String, Value>) -> bool {
+    ["name", "priority", "workflow"].iter().all(|field| fields.contains_key(*field))
 }
