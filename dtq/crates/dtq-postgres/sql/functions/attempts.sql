@@ -46,6 +46,7 @@ END $$;
 CREATE FUNCTION has_completed(_lease lease) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
 BEGIN
     IF was_completed(_lease.id, _lease.lease)
+       -- A completion has been committed, but not yet applied.
        OR EXISTS (SELECT FROM requests WHERE (task, lease) = (_lease.id, _lease.lease))
     THEN
         RETURN true;

@@ -406,7 +406,7 @@ END $$;
 CREATE FUNCTION next_work_in(_queue queues, _unknown text[], _with_checks boolean) RETURNS timestamptz
 LANGUAGE plpgsql STABLE AS $$
 DECLARE
-    -- The revision increases with each pause, limit and cooldown.
+    -- Each pause, each limit and each name's cooldown increases the revision.
     _can_start_any_task boolean := _queue.revision = 0 AND _unknown = '{}' AND _queue.set_aside IS NULL;
     _next_check timestamptz := clock() + millis(reclaim_interval_ms());
     _next timestamptz;

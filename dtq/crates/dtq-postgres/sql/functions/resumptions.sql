@@ -22,8 +22,8 @@ END $$;
 CREATE FUNCTION ready_resumptions(_queue queues, _count int) RETURNS SETOF bigint LANGUAGE sql STABLE AS $$
     SELECT id
     FROM generate_series(first_level(), resumption_level(_is_cancelled => _queue.pause IS NOT NULL)) AS own_level,
-         unnest('{false,true}'::boolean[]) AS has_group, LATERAL (
-        SELECT id, position FROM queued_at(_queue, own_level, has_group) ORDER BY position LIMIT _count) AS first
+         unnest('{false,true}'::boolean[]) AS own_has_group, LATERAL (
+        SELECT id, position FROM queued_at(_queue, own_level, own_has_group) ORDER BY position LIMIT _count) AS first
     ORDER BY own_level, position LIMIT _count
 $$;
 

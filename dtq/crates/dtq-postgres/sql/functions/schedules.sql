@@ -119,7 +119,7 @@ END $$;
 -- Adds, changes, pauses, resumes or removes a schedule for a client. Returns the name of a `ScheduleOutcome`.
 --
 -- A schedule in the code of a live worker can only be paused and resumed. Once no worker declares it, a client may
--- replace or remove it.
+-- replace or remove it. Meanwhile, a claim *suspends* it: it has no runs, and is deleted at `check_at`.
 CREATE FUNCTION change_schedule(_queue queues, _request jsonb, _payload bytea) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
     _action text := _request ->> 'action';

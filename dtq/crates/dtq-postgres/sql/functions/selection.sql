@@ -220,6 +220,7 @@ BEGIN
               AND position >= min_position(_queue, from_level)
               AND name <> ALL (_claim.restricted)
               AND coalesce(timer_at, 'infinity') > _now  -- it has not expired
+              -- No committed transaction is about to cancel or change it.
               AND NOT (_claim.has_requests_left AND should_skip(_queue, _now, ARRAY[id]))
             ORDER BY level, position FOR NO KEY UPDATE SKIP LOCKED) AS of_levels
         -- Start nothing if a pause, a limit or a cooldown has changed since this claim read the queue.

@@ -278,7 +278,7 @@ BEGIN
         END LOOP;
     END IF;
 
-    -- At revision 0, no name or group of the queue has ever had a limit.
+    -- Each pause, each limit and each name's cooldown increases the revision, so at 0 no name or group has a limit.
     IF _queue.concurrency IS NOT NULL OR _queue.revision > 0 THEN
         PERFORM note_free_permits(_queue, ARRAY(SELECT id_of(own ->> 'id')
                                                 FROM jsonb_array_elements(_settlements) AS own));

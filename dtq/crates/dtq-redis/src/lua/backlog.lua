@@ -135,7 +135,9 @@ function backlog.promote_due(q, promote, others)
   local found = {}
   local bytes = 0
   due.take(q, function(id)
+    q.task_id = id
     local task = tasks.find_unfinished(q, id)
+    q.task_id = false
     if task and task.record.status then
       found[#found + 1] = task
       bytes = bytes + #task.payload

@@ -16,7 +16,7 @@
 --
 -- If an operation raises an error, the reply adds the queue and what the call was working on. So code that handles one
 -- of several tasks or schedules sets `q.task_id`, `q.task_name` (before the task has an id) or `q.schedule_name`, and
--- resets it to false afterwards. The client adds the name of the operation.
+-- resets it to false if more work follows. The client adds the name of the operation.
 
 local queue = require('queue')
 

@@ -99,7 +99,7 @@ local function check_some_waiting(q)
       if tasks.is_started_workflow(task) then workflows.end_lost_steps(q, id) end
       bytes = bytes + #task.payload
     end
-    -- A member that is left over would count as a task.
+    -- Only the record of a waiting task has a status. A member that is left over would count as a task.
     local is_left_over = not task or not task.record.status
     if is_left_over then due.remove_waiting(q, id) end
     checked = checked + 1

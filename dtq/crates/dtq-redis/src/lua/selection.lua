@@ -82,8 +82,9 @@ local function merge_unparked(q, claim, priority, members, lane_of, count)
   truncate(members, count)
 end
 
--- Chooses the oldest tasks without a group, parked or not, and takes the parked ones out of their lanes. Returns the
--- `members` and `lanes` for `delivery.start_members`, or nil if no parked task may start.
+-- Chooses the oldest tasks without a group: parked ones of this priority or a higher one, and older ones of this
+-- priority that are not parked. Takes the parked ones out of their lanes. Returns the `members` and `lanes` for
+-- `delivery.start_members`, or nil if no parked task may start.
 local function take_oldest(q, claim, priority)
   local allowed = allowances(q, claim, has_own_lane)
   if not allowed then return nil end
@@ -148,13 +149,13 @@ local function start_grouped(q, claim, priority)
 end
 
 -- Returns whether the tasks without a group go first at a priority.
-local function do_ungrouped_go_first(claim, priority)
+local function ungrouped_go_first(claim, priority)
   return string.find(claim.ungrouped_turns, priority, 1, true) ~= nil
 end
 
 -- Lets the other side of a priority go first in the next claim.
 local function swap_sides(q, claim, priority)
-  if do_ungrouped_go_first(claim, priority) then
+  if ungrouped_go_first(claim, priority) then
     claim.ungrouped_turns = string.gsub(claim.ungrouped_turns, priority, '')
   else
     claim.ungrouped_turns = claim.ungrouped_turns .. priority
@@ -173,7 +174,7 @@ end
 -- could start.
 local function take_turns(q, claim, priority)
   local start_first, start_second = start_grouped, start_ungrouped
-  if do_ungrouped_go_first(claim, priority) then start_first, start_second = start_ungrouped, start_grouped end
+  if ungrouped_go_first(claim, priority) then start_first, start_second = start_ungrouped, start_grouped end
 
   local slots_before = claim.slots
   local reserved = math.floor(claim.slots / 2)

@@ -654,8 +654,8 @@ function tasks.store_finished(q, fields, retention, is_sorted)
   -- If the first and the last of the sorted ids have the same key, all of them do.
   local first_id, last_id = fields[1], fields[#fields - 1]
   local key = is_sorted and finished_key(q, first_id)
-  local share_key = key and (first_id == last_id or key == finished_key(q, last_id))
-  if share_key then
+  local have_same_key = key and (first_id == last_id or key == finished_key(q, last_id))
+  if have_same_key then
     by_key[key] = queue.extend(by_key[key], fields)
     return
   end

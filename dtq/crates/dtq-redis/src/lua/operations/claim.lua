@@ -250,7 +250,8 @@ local function start_within_queue_limits(q, claim, state)
   if is_catching_up then claim.has_more = true end -- Each claim continues that work.
 end
 
--- Returns whether the worker waits for work after this claim.
+-- Returns whether the worker waits for work after this claim: it has slots left, or the queue's limit kept it from
+-- filling them.
 local function is_idle(claim)
   return claim.slots > 0 or claim.is_capped_by_queue
 end

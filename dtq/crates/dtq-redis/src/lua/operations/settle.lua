@@ -33,7 +33,7 @@ local ARGS_PER_ATTEMPT = 10
 local ARGS_PER_RUN = 6
 
 -- Stands for a position in the reply, before the name of a peer.
-local PEER = 0
+local NO_POSITION = 0
 
 -- The usual statuses of a task after each outcome, and by how much its attempt number has then grown.
 local LEADS_TO = {
@@ -223,7 +223,7 @@ return protocol.positional_operation(function(q, ARGV)
   check_owners(q, settlements, general_count)
   if #settlements > 0 then settle_all(q, settlements, reply) end
   for peer in pairs(q.peers or {}) do
-    reply[#reply + 1] = PEER
+    reply[#reply + 1] = NO_POSITION
     reply[#reply + 1] = peer
   end
   queue.close(q)
