@@ -77,7 +77,7 @@ async fn a_drain_that_runs_nothing_says_why(t: &TestApp) {
     );
     assert_eq!(
         said(|| drained.assert_ran::<shout>(1).attempts().len()),
-        "`testing_shout` ran 0 times, expected 1:\n  nothing ran: the next task is due in 10m: call \
+        "`testing_shout` ran 0 times in this drain, expected 1:\n  nothing ran: the next task is due in 10m: call \
          t.advance(\"10m\") before t.drain()"
     );
 }

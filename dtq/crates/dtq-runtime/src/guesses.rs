@@ -86,6 +86,7 @@ impl Worker {
 }
 
 /// Stands for `TestHarness` and `TestWorker`.
+#[non_exhaustive]
 pub enum TestHarness {}
 
 #[allow(clippy::new_ret_no_self, reason = "it cannot be called")]

@@ -44,7 +44,7 @@ async fn warn_if_long(mut set_up: SetUp<'_>) -> Result<SetUpValue, BoxError> {
     tracing::warn!(
         after = ?SLOW_SET_UP,
         "the set-up function is still running, and the worker starts when it returns. Do not wait for results there, \
-         and use `App::service` for long-running work"
+         and start long-running work with `app.service(\"name\", |shutdown| async {{ .. }})`"
     );
     set_up.await
 }

@@ -114,8 +114,8 @@ pub enum EnqueueError {
     /// A call that would be [skipped](dtq_core::types::UniqueMode) gets this error too, if a started workflow has its
     /// unique key and is being cancelled.
     #[error(
-        "task {task:?}: the key {key:?} is in use by task {id}, which has not finished; wait for that task, \
-         or use another key"
+        "task {task:?}: the key {key:?} is in use by task {id}, which has not finished; if that is the task \
+         you want, treat this error as success, or else wait for it or use another key"
     )]
     #[non_exhaustive]
     InProgress {

@@ -208,7 +208,7 @@ impl DrainReport {
                 _ => "",
             };
             let ran = counts::count(ran as u64, "time");
-            panic!("`{}` ran {ran}, expected {times}:\n{self}{hint}", T::DEF.name);
+            panic!("`{}` ran {ran} in this drain, expected {times}:\n{self}{hint}", T::DEF.name);
         }
         self
     }
