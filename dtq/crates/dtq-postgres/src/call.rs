@@ -225,7 +225,8 @@ impl Call {
         let request = json::decode(&self.request).unwrap_or_default();
         let queue = self.queue.as_ref().map(|queue| format!("queue {queue}"));
         let function = errors::function(error).map(|function| format!("in {function}"));
-        let context = Vec::from_iter([queue, subject::tasks_of(&request), function].into_iter().flatten());
+        let subject = subject::describe(self.operation, &request);
+        let context = Vec::from_iter([queue, subject, function].into_iter().flatten());
         if context.is_empty() { detail } else { format!("{detail} ({})", context.join(", ")) }
     }
 

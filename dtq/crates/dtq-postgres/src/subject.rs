@@ -1,35 +1,25 @@
-//! Finds the tasks that a request concerns, for the message of its error.
+//! Finds the task or the schedule that a request concerns, for the message of its error.
 
 use dtq_core::types::TaskId;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
-/// Names the task of a request. A task that has no id yet is given by its name. One statement handles a whole batch, so
-/// the server does not say which of several tasks has caused an error.
-pub(crate) fn tasks_of(request: &Value) -> Option<String> {
-    let mut tasks = Vec::new();
-    find_tasks(request, &mut tasks);
-    let first = tasks.first()?;
-    let others = if tasks.iter().all(|task| task == first) { "" } else { " or another in its batch" };
-    Some(format!("task {first}{others}"))
+/// The fields in which a request lists a batch of tasks or schedules.
+const BATCHES: [&str; 8] = ["calls", "targets", "settlements", "leases", "attempts", "queries", "runs", "schedules"];
+
+/// Names the first item of a request. One statement handles a whole batch, so the server does not say which of several
+/// has caused an error.
+pub(crate) fn describe(operation: &str, request: &Value) -> Option<String> {
+    let is_for_schedules = matches!(operation, "declare" | "change_schedule" | "run_schedules");
+    let kind = if is_for_schedules { "schedule" } else { "task" };
+    let batch = BATCHES.iter().find_map(|field| request[field].as_array()).or(request.as_array());
+    let mut names = batch.map_or(std::slice::from_ref(request), Vec::as_slice).iter().filter_map(id_or_name);
+    let first = names.next()?;
+    let others = if names.all(|name| name == first) { "" } else { " or another in its batch" };
+    Some(format!("{kind} {first}{others}"))
 }
 
-fn find_tasks<'a>(value: &'a Value, tasks: &mut Vec<&'a str>) {
-    match value {
-        Value::String(id) if id.parse::<TaskId>().is_ok() => tasks.push(id),
-        Value::Object(task) if is_new_task(task) => {
-            tasks.extend(task["name"].as_str());
-        }
-        Value::Object(fields) => {
-            // A claim lists the tasks that its worker is already running, but does not change them.
-            let fields = fields.iter().filter(|(name, _)| *name != "owned_leases");
-            fields.for_each(|(_, field)| find_tasks(field, tasks));
-        }
-        Value::Array(items) => items.iter().for_each(|item| find_tasks(item, tasks)),
-        _ => {}
-    }
-}
-
-/// An action has a name too, and may have a priority.
-fn is_new_task(fields: &Map<String, Value>) -> bool {
-    ["name", "priority", "workflow"].iter().all(|field| fields.contains_key(*field))
+/// A schedule and a new task have only a name. A row of the outbox has its task in `call`.
+fn id_or_name(item: &Value) -> Option<&str> {
+    let mut texts = [item, &item["workflow"], &item["id"]].into_iter().filter_map(Value::as_str);
+    texts.find(|text| text.parse::<TaskId>().is_ok()).or(item["name"].as_str()).or(item["call"]["name"].as_str())
 }
