@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use dtq::store::{HistoryCursor, Settlement, SignalRequest, Transition};
-use dtq::{Client, PostgresOptions};
+use dtq::{Client, Handle, PostgresOptions};
 use dtq_tests::workflow_requests::json;
 use dtq_tests::{Fault, Forgotten, ProgramFixture, Proxy, SqlSession, TIMEOUT, World, drains, eventually, task};
 use futures_util::future::join_all;
@@ -131,8 +131,35 @@ async fn an_error_inside_the_database_names_its_operation_queue_and_task() {
     assert_has(error, &format!("(queue default, task {id}, in save line "));
 
     let changes = dtq::admin::TaskChanges::new().priority(9);
-    let error = w.client().change(&queued, changes, "").await.unwrap_err().to_string();
+    let reason = id.to_string(); // Free text is not taken for an id.
+    let error = w.client().change(&queued, changes, reason).await.unwrap_err().to_string();
     assert_has(error, &format!("(queue default, task {queued}, in "));
+
+    admin.run("ALTER TABLE dtq.schedules ADD CONSTRAINT broken CHECK (false)");
+    let recurrence = dtq::Recurrence::every(TIMEOUT).unwrap();
+    let schedule = dtq::NewSchedule::from_task("report", recurrence, task("report").build()).unwrap();
+    let error = w.client().schedules().add(schedule).await.unwrap_err().to_string();
+    assert_has(error, "(queue default, schedule report, in ");
+}
+
+#[tokio::test]
+async fn each_queue_whose_claims_are_rejected_is_logged_once() {
+    let (server, admin) = own_server(&[]);
+    let fixture = ProgramFixture::at(url_of(&server, "jobs"));
+    let quick = |queue| task("quick").queue(queue).payload(r#"{"n":1}"#).build();
+    let handles: [Handle<u64>; 2] = [fixture.send(quick("first")).await, fixture.send(quick("second")).await];
+    admin.run("ALTER TABLE dtq.tasks ADD CONSTRAINT broken CHECK (status <> 'running')");
+
+    let worker = fixture.worker(&["--queues", "first,second"]).await;
+    worker.logs("the store rejects the claims", 2).await;
+    admin.run("ALTER TABLE dtq.tasks DROP CONSTRAINT broken");
+    for handle in handles {
+        handle.result(TIMEOUT).await.unwrap();
+    }
+    let lines = worker.lines("the store rejects the claims");
+    for queue in ["(queue first, ", "(queue second, "] {
+        assert_eq!(lines.iter().filter(|line| line.contains(queue)).count(), 1, "{lines:?}");
+    }
 }
 
 #[tokio::test]

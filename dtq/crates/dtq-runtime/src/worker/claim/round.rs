@@ -135,6 +135,7 @@ impl ClaimLoop {
         let mut claimed = match self.claim(queue, options).await {
             Ok(claimed) => claimed,
             Err(error) => {
+                queue.log_if_rejected(&error);
                 round.failed = Some(error);
                 return QueueActivity::after_failure();
             }
