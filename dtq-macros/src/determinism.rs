@@ -20,8 +20,8 @@ const SPAWN: &str =
     "spawn work, because each replay would repeat it: start a step with `flow.run(..)`, and await it later";
 const RANDOM: &str = "use random values, because a replay would get other ones: return them from a step, or derive \
                       them from `flow.id()`";
-const ENQUEUE: &str =
-    "await this call, because each replay would repeat it: pass it to `flow.run(..)` or `flow.enqueue(..)`";
+const ENQUEUE: &str = "await this call, because each replay would repeat it: write `flow.run(call).await` for a step, \
+                       or `flow.enqueue(call);` without `.await`";
 const ENQUEUE_MANY: &str = "await these calls, because each replay would repeat them: pass them to `flow.run_many(..)`";
 
 const SELECT: &str = "write `dtq::select!` in a workflow: other `select!` macros poll in random order, so a replay \

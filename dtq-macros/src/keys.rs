@@ -196,6 +196,10 @@ impl Keys<'_> {
                     let field = argument.field();
                     parts.push(quote_spanned!(function::at(argument.ty.span())=> &self.#field));
                 }
+                None if name.contains('.') => {
+                    errors
+                        .at(&template, format!("a template cannot name a field: make `{name}` an argument of its own"));
+                }
                 None => errors
                     .at(&template, format!("`{name}` is not an argument of the task: {}", suggest::hint(name, &known))),
             }

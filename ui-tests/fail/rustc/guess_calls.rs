@@ -9,6 +9,7 @@ async fn charge(order: u64) {}
 async fn fetch(ctx: &Context) -> Result<(), TaskError> {
     let _url = ctx.state::<String>();
     let _approved: bool = ctx.wait_for_signal("approved").await?;
+    let _day = ctx.scheduled_at();
     Err(TaskError::retry_after(Duration::from_secs(1), "429"))
 }
 
@@ -26,6 +27,10 @@ async fn produce(tx: &mut ()) -> Result<(), TaskError> {
 
 async fn produce_like_celery() {
     charge::delay(1).await;
+}
+
+fn approve(id: &str) {
+    checkout::handle(id);
 }
 
 async fn work(worker: dtq::Worker) {

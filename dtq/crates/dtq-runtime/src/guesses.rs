@@ -21,6 +21,9 @@ remedies! {
     RunStep = "a step is a task: write `flow.run(task::enqueue(..)).await`";
     AwaitSignal = "declare `const NAME: Signal<T> = Signal::new(\"name\");`, and write `flow.signal(NAME).await`";
     AwaitResult = "write `handle.result(timeout).await` to wait for the task and get its result";
+    FindTask = "find a task with `task::by_key(key)`, or by its id with `Client::current()?.handle::<Output>(id)`";
+    ScheduledTime = "a run does not know its scheduled time: use `SystemTime::from(ctx.enqueued_at())`, which is the \
+                     same in each attempt, but later than that time if the run was missed";
     StartWorker = "`worker.start().await` runs a worker in the background: keep its result, await \
                    `dtq::shutdown_signal()`, and then call `stop()` on it; `#[dtq::main]` does all of that";
     UseTestApp = "write `#[dtq::test] async fn name(t: &TestApp)`, and run the tasks with `t.run_to_end().await`";
@@ -34,6 +37,7 @@ pub trait TaskGuesses: Sized {
         EnqueueLater: enqueue_in(_: impl Sized, _: impl Sized) enqueue_after(_: impl Sized, _: impl Sized)
             enqueue_at(_: impl Sized, _: impl Sized) perform_in(_: impl Sized, _: impl Sized)
             perform_at(_: impl Sized, _: impl Sized);
+        FindTask: handle(_: impl Sized) by_id(_: impl Sized);
     }
 }
 
@@ -62,6 +66,7 @@ impl Context {
         pub TakeState: state(&self) data(&self);
         pub TakeFlow: run(&self, _: impl Sized) step(&self, _: impl Sized) execute_activity(&self, _: impl Sized)
             sleep(&self, _: impl Sized) signal(&self, _: impl Sized) wait_for_signal(&self, _: impl Sized);
+        pub ScheduledTime: scheduled_at(&self) scheduled_for(&self) scheduled_time(&self);
     }
 }
 
@@ -76,6 +81,7 @@ impl Flow {
 impl<T> Handle<T> {
     guesses! {
         pub AwaitResult: get(&self) wait(&self) get_result(&self);
+        pub FindTask: from_id(_: impl Sized);
     }
 }
 

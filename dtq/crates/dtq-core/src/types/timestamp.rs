@@ -56,14 +56,19 @@ impl From<SystemTime> for Timestamp {
     }
 }
 
+/// Times before 1970 or after 9999 become the nearest time in those years.
+impl From<Timestamp> for SystemTime {
+    fn from(time: Timestamp) -> Self {
+        // 9999-12-31T23:59:59.999Z, the last time that RFC 3339 and every platform support.
+        const LAST: i64 = 253_402_300_799_999;
+        Self::UNIX_EPOCH + Duration::from_millis(time.0.clamp(0, LAST).unsigned_abs())
+    }
+}
+
 /// Formats the timestamp as RFC 3339, in UTC, with milliseconds.
 impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // 9999-12-31T23:59:59.999Z, the last timestamp that the format supports.
-        const LAST: i64 = 253_402_300_799_999;
-        let millis = u64::try_from(self.0.clamp(0, LAST)).unwrap_or(0);
-        let time = SystemTime::UNIX_EPOCH + Duration::from_millis(millis);
-        fmt::Display::fmt(&humantime::format_rfc3339_millis(time), f)
+        fmt::Display::fmt(&humantime::format_rfc3339_millis((*self).into()), f)
     }
 }
 
