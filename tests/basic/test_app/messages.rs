@@ -136,3 +136,20 @@ async fn results_of_another_type_are_reported(t: &TestApp) {
     let said = said(|| drained.attempts()[0].result::<u64>());
     assert!(said.starts_with("the result of `testing_shout` has a different type: invalid type: string"), "{said}");
 }
+
+#[dtq::test]
+async fn a_superseded_attempt_announces_no_retry(t: &TestApp) {
+    #[dtq::task(unique = "{user}")]
+    async fn enqueues_its_successor(user: u64, is_first: bool) -> Result<(), TaskError> {
+        if is_first {
+            enqueues_its_successor::enqueue(user, false).await?;
+            return Err("outdated".into());
+        }
+        Ok(())
+    }
+
+    enqueues_its_successor::enqueue(7, true).await.unwrap();
+    let report = t.run_to_end().await;
+    let first = &report.attempts()[0];
+    assert_eq!((first.status, first.due_in), (dtq::types::Status::Cancelled, None), "{first}");
+}

@@ -75,7 +75,8 @@ impl AttemptReport {
             max_attempts: delivery.policy.max_attempts,
             status,
             failure,
-            due_in,
+            // The store cancels a task instead of retrying it if a later one supersedes it.
+            due_in: due_in.filter(|_| !status.is_terminal()),
             arguments: delivery.payload,
             result,
         }
