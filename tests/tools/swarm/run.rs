@@ -38,6 +38,8 @@ pub(crate) struct Run {
     pub(crate) database: AppDatabase,
     /// The workflows that may still need a cancellation or a requeue.
     pub(crate) open_workflows: Mutex<Vec<Accepted>>,
+    /// The events that a soak test has read in its current round.
+    pub(crate) followed_events: Mutex<Vec<checks::Change>>,
     /// The subscribers' Redis server, unless it is the store.
     _messages_server: Option<RedisServer>,
 }
@@ -99,6 +101,7 @@ impl Run {
             servers: Arc::new(Mutex::new(servers)),
             folder: folder.to_owned(),
             open_workflows: Mutex::default(),
+            followed_events: Mutex::default(),
             _messages_server: messages_server,
             plan,
             client,
@@ -118,6 +121,7 @@ impl Run {
         tokio::select! {
             items = Box::pin(self.inject_and_check()) => items,
             Err(error) = self.supervise() => Err(error),
+            never = checks::follow_events(self), if self.plan.soak.is_some() => never,
             // Dropping the run stops its processes.
             () = dtq::shutdown_signal() => bail!("interrupted"),
         }

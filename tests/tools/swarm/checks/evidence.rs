@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use dtq::types::event::{EventCursor, EventKind};
 use dtq::types::{QueueName, Record, Status, TaskId};
-use dtq::{EventQuery, HistoryEventState};
+use dtq::{Client, EventQuery, HistoryEventState};
 use futures_util::future::try_join_all;
 use serde::de::DeserializeOwned;
 
@@ -40,6 +40,8 @@ pub(super) struct Snapshot {
     pub(super) records: HashMap<TaskId, Record>,
     /// The event logs, one queue after the other. A soak test has only their latest events.
     pub(super) changes: Vec<Change>,
+    /// The events that a soak test has read during its round. They show how a task had ended before it was pruned.
+    pub(super) followed: Vec<Change>,
     /// The steps in the history of each workflow.
     pub(super) steps: HashMap<TaskId, Vec<Step>>,
     /// The tasks and the tokens of the attempts that have committed with `complete_in`.
@@ -48,7 +50,7 @@ pub(super) struct Snapshot {
 
 /// An event of the store.
 #[derive(Debug, Clone)]
-pub(super) struct Change {
+pub(crate) struct Change {
     pub(super) task: TaskId,
     pub(super) kind: EventKind,
     /// Milliseconds on the store's clock.
@@ -116,7 +118,7 @@ impl Evidence {
         }
         let succeeded = attempts.values().flatten().filter(|attempt| attempt.ended(End::Succeeded));
         let mut prunable: HashMap<_, _> = succeeded.map(|attempt| (attempt.task.clone(), Status::Succeeded)).collect();
-        for Change { task, kind, .. } in &store.changes {
+        for Change { task, kind, .. } in store.followed.iter().chain(&store.changes) {
             match kind {
                 EventKind::Failed => prunable.insert(task.clone(), Status::Failed),
                 EventKind::Cancelled => prunable.insert(task.clone(), Status::Cancelled),
@@ -290,13 +292,13 @@ pub(super) fn may_be_lost(plan: &Plan, windows: &[Window], (sent, confirmed): (M
 }
 
 impl Snapshot {
-    async fn read(Run { client, plan, ledger, .. }: &Run) -> anyhow::Result<Self> {
+    async fn read(Run { client, plan, ledger, followed_events, .. }: &Run) -> anyhow::Result<Self> {
         let accepted = ledger.select(|event| if let Event::Accepted(task) = event { Some(task.clone()) } else { None });
         let mut listed = client.tasks().meta(ROUND, plan.round.to_string()).list(usize::MAX).await?;
         listed.extend(client.tasks().status(Status::DeadLettered).list(usize::MAX).await?);
         let ids: BTreeSet<_> = listed.iter().map(|task| &task.id).chain(accepted.iter().map(|task| &task.id)).collect();
 
-        let mut snapshot = Self::default();
+        let mut snapshot = Self { followed: followed_events.lock().await.clone(), ..Self::default() };
         for ids in Vec::from_iter(ids).chunks(64) {
             let records = try_join_all(ids.iter().map(|id| client.get(id))).await?;
             snapshot.records.extend(records.into_iter().flatten().map(|record| (record.id.clone(), record)));
@@ -312,23 +314,47 @@ impl Snapshot {
             snapshot.steps.insert(id.clone(), steps.collect());
         }
         for queue in plan.queues() {
-            let mut after = EventCursor::start();
-            loop {
-                let page = client.events(EventQuery::new(vec![QueueName::new(queue)?], after)).await?;
-                // Schedules keep adding events, so a slow reader may never get an empty page.
-                let is_last = page.events.len() < 100;
-                after = page.next;
-                let change = |event: dtq::types::event::Event| {
-                    Some(Change { task: event.task?, kind: event.kind, at: event.at.as_millis() })
-                };
-                snapshot.changes.extend(page.events.into_iter().filter_map(change));
-                if is_last {
-                    break;
-                }
-            }
+            read_events(client, queue, &mut EventCursor::start(), &mut snapshot.changes).await?;
         }
         ensure!(!snapshot.changes.is_empty(), "the store has no events");
         snapshot.writes = Database::take_writes().await?;
         Ok(snapshot)
+    }
+}
+
+/// Reads the event logs until it is dropped, because in a soak test they do not hold a whole round.
+pub(crate) async fn follow_events(run: &Run) -> ! {
+    run.followed_events.lock().await.clear();
+    let mut cursors = Vec::from_iter(run.plan.queues().into_iter().map(|queue| (queue, EventCursor::start())));
+    loop {
+        let mut changes = Vec::new();
+        for (queue, after) in &mut cursors {
+            // During a fault, a later call continues at the same event.
+            let _ = read_events(&run.client, queue, after, &mut changes).await;
+        }
+        run.followed_events.lock().await.extend(changes);
+        tokio::time::sleep(Duration::from_secs(2)).await;
+    }
+}
+
+/// Appends the events of a queue that follow a cursor, and advances it.
+async fn read_events(
+    client: &Client,
+    queue: &str,
+    after: &mut EventCursor,
+    changes: &mut Vec<Change>,
+) -> anyhow::Result<()> {
+    loop {
+        let page = client.events(EventQuery::new(vec![QueueName::new(queue)?], after.clone())).await?;
+        // Schedules keep adding events, so a slow reader may never get an empty page.
+        let is_last = page.events.len() < 100;
+        *after = page.next;
+        let change = |event: dtq::types::event::Event| {
+            Some(Change { task: event.task?, kind: event.kind, at: event.at.as_millis() })
+        };
+        changes.extend(page.events.into_iter().filter_map(change));
+        if is_last {
+            return Ok(());
+        }
     }
 }

@@ -35,6 +35,7 @@ use crate::plan::Feature::{self, *};
 use crate::plan::{Kind, Plan};
 use crate::run::{Run, eventually};
 use evidence::Evidence;
+pub(crate) use evidence::{Change, follow_events};
 pub(crate) use recovery::every_worker_runs_new_work;
 
 type Check = fn(&Evidence) -> anyhow::Result<usize>;

@@ -64,8 +64,12 @@ pub(super) fn describe_losses(evidence: &Evidence) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::story::{Story, design};
+    use dtq::types::event::EventKind;
+
+    use super::super::evidence::Change;
+    use super::super::story::{Story, design, id};
     use super::*;
+    use crate::ledger::Event;
     use crate::plan::{Durability, Kind};
 
     fn accepted() -> Story {
@@ -124,5 +128,14 @@ mod tests {
         keyed.fails(check, "the store has lost task");
         accepted.plan = completed.plan;
         accepted.fails(check, "the store has lost task");
+    }
+
+    #[test]
+    fn a_cancelled_task_can_be_pruned_only_if_the_store_has_reported_its_end() {
+        let mut story = accepted().with(Event::Cancelling(id(1)));
+        story.plan.features.push(Feature::OperatorActions);
+        story.fails(check, "the store has lost task");
+        story.store.followed.push(Change { task: id(1), kind: EventKind::Cancelled, at: 0 });
+        story.passes(check);
     }
 }
