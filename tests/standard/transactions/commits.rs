@@ -4,7 +4,11 @@ use std::time::Duration;
 
 use dtq::prelude::*;
 use dtq::store::{ClaimKind, WaitRequest};
-use dtq_tests::{Fault, PostgresServer, Proxy, SqlSession, connect_pool, eventually, lasting, promptly, queue};
+use dtq::types::{NewTask, WorkflowStep};
+use dtq_tests::workflow_requests::first_advance;
+use dtq_tests::{
+    Fault, PostgresServer, Proxy, SqlSession, claim_request, connect_pool, eventually, lasting, promptly, queue, task,
+};
 
 use crate::fixture::{Fixture, HOUR, PAID, echo, order};
 use crate::program::ISOLATION_LEVELS;
@@ -102,4 +106,42 @@ async fn an_upgrade_during_a_dump_fails_no_running_statement() {
     admin.run("SELECT pg_advisory_unlock(1)");
     insert.join().unwrap();
     assert_eq!(t.drain().await.results::<echo>(), [1, 2, 3]);
+}
+
+/// Applying the commit would lock its queue after those that the call has locked for its second try.
+#[tokio::test]
+async fn a_commit_between_two_tries_of_a_call_does_not_break_the_order_of_locks() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    let store = f.client().store().clone();
+    for name in ["early", "default", "late"] {
+        store.enqueue(vec![task("flow").workflow().queue(name).build()]).await?;
+    }
+    let lease = store.claim(claim_request(1)).await?.deliveries.remove(0).lease;
+    let step = |(name, number)| {
+        let step = Some(WorkflowStep::new(lease.task_id.clone(), number));
+        dtq_core::build!(NewTask { step, ..task("step").queue(name).build() })
+    };
+    let advance = store.advance(first_advance(&lease, [("early", 0), ("late", 1)].map(step).into()));
+
+    let [early, late] = [(); 2].map(|()| f.schema.session());
+    let lock = |name| format!("SELECT pg_backend_pid() FROM queues WHERE name = '{name}' FOR NO KEY UPDATE NOWAIT");
+    late.run(&format!("BEGIN; {}", lock("late")));
+    let interfere = async {
+        f.store_waits().await;
+        let mut tx = f.begin().await;
+        echo::enqueue(1).queue("early").in_transaction(&mut tx).await?;
+        tx.commit().await?;
+        let holder = early.run(&format!("BEGIN; {}", lock("early"))).remove(0);
+        late.run("COMMIT");
+
+        let blocked = format!("SELECT pid FROM pg_stat_activity WHERE {holder} = ANY (pg_blocking_pids(pid))");
+        eventually("the call waits for the first queue", async || f.sql.run(&blocked).pop()).await;
+        let next_lock = early.try_run(&lock("default"));
+        early.run("ROLLBACK");
+        anyhow::Ok(next_lock?)
+    };
+    let (is_written, interfered) = tokio::join!(advance, interfere);
+    interfered?;
+    assert!(is_written?);
+    Ok(())
 }

@@ -167,7 +167,8 @@ BEGIN
             _opened := open_queue(_name, _reads_requests => true);
             _queue := _opened._queue;
         END IF;
-        _behind := coalesce(_behind, queues_behind(%2$s));
+        -- Only the first try checks this. A later one has `_locks`, so catching up could lock a queue out of order.
+        _behind := coalesce(_behind, queues_behind(%2$s), '{}');
         _catches_up := _behind[1] IS NOT NULL;
         IF _catches_up THEN
             SELECT * INTO _has_requests_left, must_wait FROM catch_up(_behind[1], %1$L, _request, _events_to_keep);
