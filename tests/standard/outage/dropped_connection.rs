@@ -104,3 +104,19 @@ async fn connections_are_kept_alive() {
     })
     .await;
 }
+
+/// Half a reply cannot be parsed, like the error of some servers that have no functions.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_returns_to_functions_after_half_a_reply() {
+    let producer = Producer::knows_the_library().await;
+    let id = producer.enqueue("mark").await.unwrap().id().clone();
+    producer.proxy.tear_next_reply();
+    let _ = producer.client.get(&id).await;
+
+    producer.proxy.lose_reply_to(*b"FCALL");
+    dtq_tests::eventually("it calls a function", async || {
+        let _ = producer.client.get(&id).await;
+        (!producer.proxy.is_trap_set()).then_some(())
+    })
+    .await;
+}

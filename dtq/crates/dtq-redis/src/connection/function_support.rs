@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use redis::RedisError;
 
-/// How long the library is not sent again to a server that has refused it, such as a full or read-only one.
-const PAUSE_AFTER_REFUSAL_MS: u64 = 5000;
+/// How long scripts are used after a failure that may pass, as when a full or read-only server has refused the library.
+const PAUSE_MS: u64 = 5000;
 
 /// Returns true if the server is older than version 7, or the user has no permission for functions.
 pub(super) fn has_no_functions(error: &RedisError) -> bool {
@@ -39,8 +39,13 @@ impl FunctionSupport {
         if has_no_functions(error) {
             self.disable();
         } else if error.code().is_some() {
-            self.disabled_until.fetch_max(self.age_ms().saturating_add(PAUSE_AFTER_REFUSAL_MS), Ordering::Relaxed);
+            self.pause();
         }
+    }
+
+    /// Disables functions for a few seconds.
+    pub(super) fn pause(&self) {
+        self.disabled_until.fetch_max(self.age_ms().saturating_add(PAUSE_MS), Ordering::Relaxed);
     }
 
     fn age_ms(&self) -> u64 {

@@ -186,9 +186,10 @@ impl Connections {
                 return Ok(None);
             }
             // The error for an unknown command quotes the start of its arguments, and can end within a character. That
-            // reply cannot be parsed. The next call uses a script, which works on every server.
+            // reply cannot be parsed, so the next calls use scripts. It is only a pause, because a reply that the
+            // network has cut off looks the same.
             Err(error) if error.kind() == ErrorKind::Parse => {
-                self.functions.disable();
+                self.functions.pause();
                 return Err(error);
             }
             answer => return self.applied(operation, answer?, connection).await.map(Some),
