@@ -45,7 +45,7 @@ pub(crate) fn check_plain_task(body: &Group, errors: &mut Errors) {
     }
 }
 
-/// Finds a `.result(timeout)` that follows an enqueue. It need not be awaited there, because it may be joined with others.
+/// Finds a `.result(timeout)` that follows an enqueue. It may be joined with others instead of being awaited.
 fn find_wait(group: &Group, has_enqueued: &mut bool) -> Option<Ident> {
     let tokens = Vec::from_iter(group.stream());
     (0..tokens.len()).find_map(|index| match &tokens[index..] {

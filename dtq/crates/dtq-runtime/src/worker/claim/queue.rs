@@ -110,8 +110,8 @@ impl Queue {
         *lock(&self.state).failing_since.get_or_insert_with(Instant::now)
     }
 
-    /// Logs the first of a series of rejected claims. An outage is logged once for all queues, which would hide a second
-    /// queue with a fault of its own.
+    /// Logs the first of a series of rejected claims. An outage is logged once for all queues, which would hide a
+    /// second queue with a fault of its own.
     pub(crate) fn log_if_rejected(&self, error: &StoreError) {
         if error.is_call_specific() && !std::mem::replace(&mut lock(&self.state).is_rejected, true) {
             tracing::error!(queue = %self.name, %error, "the store rejects the claims from this queue");
