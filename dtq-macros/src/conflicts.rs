@@ -36,10 +36,8 @@ pub(crate) fn check(
                 "this option does not apply to a workflow: put it on the tasks that the workflow runs as steps",
             );
         }
-        check_workflow(function, params, errors);
-    } else if let Some(body) = &function.body {
-        determinism::check_plain_task(body, errors);
     }
+    check_implementation(function, params, errors);
     check_inline(function, params, settings, errors);
     check_batch(params, settings, errors);
     check_limits(settings, errors);
@@ -70,8 +68,18 @@ fn check_declaration(params: &[Param], settings: &[Entry], errors: &mut Errors) 
     }
 }
 
-/// Checks the function of a workflow.
-pub(crate) fn check_workflow(function: &Function, params: &[Param], errors: &mut Errors) {
+/// Checks the function that implements a task or a workflow. A declaration has none.
+pub(crate) fn check_implementation(function: &Function, params: &[Param], errors: &mut Errors) {
+    let Some(body) = &function.body else { return };
+    if params::is_workflow(params) {
+        check_workflow_signature(function, params, errors);
+        determinism::check_workflow(body, errors);
+    } else {
+        determinism::check_plain_task(body, errors);
+    }
+}
+
+fn check_workflow_signature(function: &Function, params: &[Param], errors: &mut Errors) {
     if function.sig.asyncness.is_none() {
         errors.at(&function.sig.ident, "a workflow must be an `async fn`, because it awaits its steps");
     }
@@ -83,9 +91,6 @@ pub(crate) fn check_workflow(function: &Function, params: &[Param], errors: &mut
             Param::Context(span) => errors.at_span(*span, "a workflow takes `flow: &Flow` instead of a `Context`"),
             Param::Flow(_) | Param::Argument(_) => {}
         }
-    }
-    if let Some(body) = &function.body {
-        determinism::check(body, errors);
     }
 }
 

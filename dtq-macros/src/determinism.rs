@@ -31,10 +31,13 @@ const WAITS_FOR_TASK: &str = "a task that waits for another one must be a workfl
                               one again: take `flow: &Flow`, and write `flow.run(other::enqueue(..)).await`\nif this \
                               is a false alarm, move the call into another function";
 
+/// Functions that enqueue several tasks.
+const BULK_ENQUEUES: &[&str] = &["enqueue_many", "enqueue_all"];
+
 /// Macros that await their arguments.
 const AWAITING_MACROS: &[&str] = &["join", "try_join", "select"];
 
-pub(crate) fn check(body: &Group, errors: &mut Errors) {
+pub(crate) fn check_workflow(body: &Group, errors: &mut Errors) {
     check_group(body, false, errors);
 }
 
@@ -50,7 +53,7 @@ fn find_wait(group: &Group, has_enqueued: &mut bool) -> Option<Ident> {
     let tokens = Vec::from_iter(group.stream());
     (0..tokens.len()).find_map(|index| match &tokens[index..] {
         [TokenTree::Ident(name), ..] => {
-            *has_enqueued |= ["enqueue", "enqueue_many", "enqueue_all"].iter().any(|own| name == own);
+            *has_enqueued |= name == "enqueue" || BULK_ENQUEUES.iter().any(|bulk| name == bulk);
             None
         }
         [dot, TokenTree::Ident(name), TokenTree::Group(timeout), ..] if is(dot, '.') && name == "result" => {
@@ -139,7 +142,7 @@ fn rule_for_call(qualifier: &str, name: &str, is_awaited: bool) -> Option<&'stat
         ("" | "task" | "thread", "spawn" | "spawn_blocking" | "spawn_local") => SPAWN,
         ("rand" | "fastrand" | "getrandom", _) | ("", "random" | "random_range" | "rng" | "thread_rng") => RANDOM,
         (_, "enqueue") if is_awaited => ENQUEUE,
-        (_, "enqueue_many" | "enqueue_all") if is_awaited => ENQUEUE_MANY,
+        _ if is_awaited && BULK_ENQUEUES.contains(&name) => ENQUEUE_MANY,
         _ => return None,
     })
 }
@@ -205,6 +208,12 @@ fn is(token: &TokenTree, char: char) -> bool {
 mod tests {
     use super::*;
 
+    fn count_errors(check: fn(&Group, &mut Errors), code: &str) -> usize {
+        let mut errors = Errors::default();
+        check(&Group::new(Delimiter::Brace, code.parse().unwrap()), &mut errors);
+        errors.count()
+    }
+
     #[test]
     fn a_turbofish_does_not_hide_an_await() {
         for (code, expected) in [
@@ -213,9 +222,7 @@ mod tests {
             ("a::enqueue().group::<String>(b).await", 1),
             ("flow.run(a::enqueue::<u8>(1)).await", 0),
         ] {
-            let mut errors = Errors::default();
-            check(&Group::new(Delimiter::Brace, code.parse().unwrap()), &mut errors);
-            assert_eq!(errors.count(), expected, "{code}");
+            assert_eq!(count_errors(check_workflow, code), expected, "{code}");
         }
     }
 
@@ -228,9 +235,7 @@ mod tests {
             ("api.job(id).result(t).await?; a::enqueue().await", 0),
             ("a::enqueue().await?; api.job(id).result().await", 0),
         ] {
-            let mut errors = Errors::default();
-            check_plain_task(&Group::new(Delimiter::Brace, code.parse().unwrap()), &mut errors);
-            assert_eq!(errors.count(), expected, "{code}");
+            assert_eq!(count_errors(check_plain_task, code), expected, "{code}");
         }
     }
 
@@ -239,9 +244,7 @@ mod tests {
         for (code, expected) in
             [("join!((a::enqueue()), b)", 1), ("0..random()", 1), ("join!(flow.run(a::enqueue()))", 0)]
         {
-            let mut errors = Errors::default();
-            check(&Group::new(Delimiter::Brace, code.parse().unwrap()), &mut errors);
-            assert_eq!(errors.count(), expected, "{code}");
+            assert_eq!(count_errors(check_workflow, code), expected, "{code}");
         }
     }
 }

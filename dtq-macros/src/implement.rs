@@ -9,7 +9,7 @@ use crate::function::{self, Function, Input};
 use crate::handler::Handler;
 use crate::options::{self, some};
 use crate::params::{self, Param};
-use crate::{awaits, conflicts, determinism, task, types};
+use crate::{awaits, conflicts, task, types};
 
 pub(crate) fn implement(args: TokenStream, item: TokenStream) -> TokenStream {
     // The path of the declared task comes before the first comma, and the options after it.
@@ -77,11 +77,7 @@ fn declaration(path: TokenStream, function: &Function, errors: &mut Errors) -> O
 }
 
 fn check_parameters(function: &Function, params: &[Param], errors: &mut Errors) {
-    if params::is_workflow(params) {
-        conflicts::check_workflow(function, params, errors);
-    } else if let Some(body) = &function.body {
-        determinism::check_plain_task(body, errors);
-    }
+    conflicts::check_implementation(function, params, errors);
     if params::arguments(params).any(|argument| argument.each) {
         conflicts::check_batch_function(params, errors);
     }
