@@ -187,6 +187,11 @@ async fn undone_sagas_are_no_problem_and_hide_none_that_owes_a_refund(w: &World)
     assert_eq!(page.headline(), "1 error needs attention.");
     assert!(page.html.contains("Failures <b>1</b>"));
 
+    let bystander = w.enqueue(task("charge").workflow()).await;
+    assert!(open(w, "/").await.html.contains("cleanup owed"));
+    assert!(!open(w, &format!("/task?id={bystander}")).await.html.contains("cleanup owed"));
+    w.succeed(&w.claim_one().await).await;
+
     let sagas = w.client().queue("default").tasks().status(Status::DeadLettered).error_kind(ErrorKind::Cleanup);
     assert_eq!(sagas.discard("refunded by hand").await.unwrap().done, 2);
     assert_calm(w).await;

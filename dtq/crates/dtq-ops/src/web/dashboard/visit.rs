@@ -101,9 +101,14 @@ impl Visit {
         self.snapshot.findings.iter().filter(move |finding| finding.queue.as_ref() == Some(queue))
     }
 
+    /// Returns the problems and warnings of a queue, the most urgent first.
+    pub(super) fn troubles_of<'a>(&'a self, queue: &'a QueueName) -> impl Iterator<Item = &'a Finding> {
+        self.findings_of(queue).filter(|finding| finding.level < Level::Note)
+    }
+
     /// Returns the most urgent problem or warning of a queue.
     pub(super) fn trouble_of<'a>(&'a self, queue: &'a QueueName) -> Option<&'a Finding> {
-        self.findings_of(queue).find(|finding| finding.level < Level::Note)
+        self.troubles_of(queue).next()
     }
 
     /// Returns true if the failed attempts of a queue are a problem, so that its charts show them in red.

@@ -22,7 +22,7 @@ use maud::{Markup, html};
 use super::activity::describe;
 use crate::common::groups::describe_wait;
 use crate::common::workflows::{RelatedTasks, describe_attempts, line_text, read_related};
-use crate::diagnostics::finding::{Fact, Finding, Kind, Level};
+use crate::diagnostics::finding::{Fact, Kind, Level};
 use crate::text::phrases::{count, duration, minute, number, time_of_day};
 use crate::text::times::absolute;
 use crate::web::dashboard::fields::{link, queue_link, task_link, tasks_link};
@@ -141,8 +141,8 @@ fn summary(
         (fact("Queue", html! {
             a href=(queue_link(queue)) { (queue) }
             // Another saga's cleanup would look like this task's own.
-            @let is_shown = |finding: &&Finding| finding.level < Level::Note && finding.kind != Kind::UnfinishedSaga;
-            @if let Some(finding) = visit.findings_of(queue).find(is_shown) { " " (findings::hint(finding)) }
+            @let trouble = visit.troubles_of(queue).find(|finding| finding.kind != Kind::UnfinishedSaga);
+            @if let Some(finding) = trouble { " " (findings::hint(finding)) }
         }))
     };
     let (level, state) = describe_status(task);
