@@ -185,8 +185,7 @@ const MAX_ROUNDS: usize = 10_000;
 /// Declares schedules, and starts the due runs of all schedules. Returns the time until the next task or run in their
 /// queues is due.
 pub(crate) async fn run_due_schedules(store: &dyn Store, schedules: &[ScheduleSpec]) -> Result<Option<Duration>> {
-    let mut queues: Vec<_> = schedules.iter().map(|spec| spec.id.queue().clone()).collect();
-    queues.dedup();
+    let mut queues = sorted_distinct(schedules.iter().map(|spec| spec.id.queue().clone()));
     for queue in &queues {
         let schedules = schedules.iter().filter(|spec| spec.id.queue() == queue).cloned().collect();
         Part::new(

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtq_core::build;
+use dtq_core::internal::sorted_distinct;
 use dtq_core::store::{EnqueueOutcome, HistoryEntry, QueueFull, Refusal};
 use dtq_core::types::{Delay, EventKind, Failure, FailureHandler, Metadata, NewTask, Status, TaskId, Timestamp};
 use rusqlite::params;
@@ -21,9 +22,7 @@ pub(crate) fn run(txn: &mut Txn<'_>, tasks: &[NewTask]) -> JobResult<Vec<Enqueue
 
 /// Creates and cleans up the queues of new tasks.
 pub(super) fn prepare<'a>(txn: &mut Txn<'_>, tasks: impl IntoIterator<Item = &'a NewTask>) -> JobResult<()> {
-    let mut queues: Vec<_> = tasks.into_iter().map(|task| &task.queue).collect();
-    queues.dedup();
-    for queue in queues {
+    for queue in sorted_distinct(tasks.into_iter().map(|task| &task.queue)) {
         txn.queue_or_create(queue)?.sweep_expired()?;
     }
     Ok(())
