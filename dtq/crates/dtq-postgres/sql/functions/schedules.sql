@@ -7,6 +7,9 @@
 --   `next_at`         no worker has computed its next run yet, or there is none
 --   `check_at`        no claim needs to look at it, because it is paused or has no further run
 --
+-- A claim *suspends* a schedule whose declaration has expired: it has no runs, and is deleted at `check_at`. Only an
+-- operator *pauses* one.
+--
 -- A change gives the schedule a new `revision`, so that a run which was computed before it is refused.
 
 -- Returns true if a live worker has the schedule in its code.
@@ -119,7 +122,7 @@ END $$;
 -- Adds, changes, pauses, resumes or removes a schedule for a client. Returns the name of a `ScheduleOutcome`.
 --
 -- A schedule in the code of a live worker can only be paused and resumed. Once no worker declares it, a client may
--- replace or remove it. Meanwhile, a claim *suspends* it: it has no runs, and is deleted at `check_at`.
+-- replace or remove it. Meanwhile, a claim suspends it.
 CREATE FUNCTION change_schedule(_queue queues, _request jsonb, _payload bytea) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
     _action text := _request ->> 'action';

@@ -37,7 +37,7 @@ CREATE TYPE claim AS (
     is_for_resumptions boolean,
     has_requests_left  boolean,      -- some committed requests are not applied yet, see requests.sql
     bytes_left         bigint,       -- for payloads
-    skips_left         int,          -- bounds the work that starts nothing: expiring a task, or deferring a turn
+    skips_left         int,          -- bounds the work that starts nothing, such as expiring a task or deferring a turn
     restricted         text[],       -- the names that have a limit or a cooldown, or that it may have to skip
     by_name            boolean,      -- it selects the tasks without a group through `first_of_each_name`
     capacities         jsonb,        -- see `measure_capacities`
@@ -57,7 +57,7 @@ BEGIN
     _claim := jsonb_populate_record(NULL::claim, _request);
     _claim.queue := _queue;
     _claim.is_for_resumptions := _is_for_resumptions;
-    _claim.has_requests_left := _has_requests_left IS TRUE;
+    _claim.has_requests_left := _has_requests_left IS TRUE;  -- NULL: this call has not had to apply any
     _claim.started := '{}';
     _claim.skips_left := batch_size();
     _claim.bytes_left := batch_bytes();
@@ -216,6 +216,7 @@ BEGIN
         FROM generate_series(front_level(), _last_level, levels_per_scan(_queue)) AS from_level, LATERAL (
             SELECT id, length(payload) AS bytes FROM tasks
             WHERE queue = _queue.id AND NOT has_group
+              -- Only a queued task has a level and a position.
               AND level BETWEEN from_level AND least(from_level + levels_per_scan(_queue) - 1, _last_level)
               AND position >= min_position(_queue, from_level)
               AND name <> ALL (_claim.restricted)
@@ -555,6 +556,7 @@ BEGIN
         SELECT FROM generate_series(front_level(), _last_level, levels_per_scan(_queue)) AS from_level, LATERAL (
             SELECT FROM tasks
             WHERE queue = _queue.id AND NOT has_group
+              -- Only a queued task has a level and a position.
               AND level BETWEEN from_level AND least(from_level + levels_per_scan(_queue) - 1, _last_level)
               AND position >= min_position(_queue, from_level)
             ORDER BY level, position LIMIT 1) AS first);

@@ -18,8 +18,8 @@ CREATE TYPE settlement AS (
     suspension jsonb     -- of suspend
 );
 
--- Returns a running task to the queue without using an attempt. A suspect stays one. Any other task goes to the end of
--- its priority, or becomes a resumption.
+-- Returns a running task to the queue with the same attempt number. A suspect stays one. Any other task goes to the end
+-- of its priority, or becomes a resumption.
 CREATE FUNCTION release_task(_task tasks) RETURNS status LANGUAGE plpgsql AS $$
 BEGIN
     IF _task.is_reclaimed THEN
@@ -39,10 +39,8 @@ DECLARE
 BEGIN
     _task.is_reclaimed := false;
     IF NOT _task.has_group THEN
+        -- It goes before all priorities, but after resumptions and suspects.
         RETURN set_status(_task, 'queued', 'released', _level => front_level());
-    ELSIF _task.workflow_started THEN
-        -- It becomes a resumption.
-        RETURN set_status(_task, 'queued', 'released');
     END IF;
     -- It must not overtake other groups, so it keeps its priority, and goes to the front of its own lane.
     RETURN set_status(_task, 'queued', 'released', _position => nextval('numbers') + _offset);
@@ -77,6 +75,7 @@ BEGIN
     END IF;
 
     IF _failure IS NULL THEN
+        -- Only a snooze gets here without a failure.
         _task.failing_since := NULL;
     ELSE
         _task := add_failure(_task, _failure);

@@ -78,7 +78,7 @@ function queue.open(root, max_events)
     counters = false,
     deferred = false, -- functions that run after the events
     ended = false, -- entries to acknowledge and delete: lists of ids by stream
-    notified = false, -- see `queue.notify`
+    should_notify = false, -- see `queue.notify`
     has_resumptions = false, -- see `queue.notify_resumptions`
     has_new_tasks = false, -- the end of a task has made another one ready, which a claim may not have seen
     sequences = false, -- see ready.lua
@@ -194,7 +194,7 @@ end
 
 -- Notifies one idle worker at the end of the call.
 function queue.notify(q)
-  q.notified = true
+  q.should_notify = true
 end
 
 -- Notifies one worker that waits for resumptions at the end of the call.
@@ -278,7 +278,7 @@ function queue.close(q)
   if q.deferred then
     for _, callback in ipairs(q.deferred) do callback(q) end
   end
-  local is_untaken = q.notified and redis.call('ZADD', q.root .. 'wake', '0', 'claim') == 0
+  local is_untaken = q.should_notify and redis.call('ZADD', q.root .. 'wake', '0', 'claim') == 0
   if q.has_resumptions then redis.call('ZADD', q.root .. 'resume', '0', 'claim') end
   if q.ended then delete_ended(q) end
   return is_untaken

@@ -1,6 +1,6 @@
 -- schedules.lua: recurring tasks. Workers compute the next run, because Lua has no time zones.
 --
---   schedules   hash, by name: a JSON object, a line break, and the definition, which only clients read
+--   schedules   hash, by name: a JSON object, a line break, and the definition, which only clients parse
 --                 revision    changes with the definition, and with each pause
 --                 origin      `code` (declared by workers) or `client`
 --                 paused      whether it is paused
@@ -142,7 +142,7 @@ local function retire(q, name, schedule)
 end
 
 -- Checks a schedule that is due. Returns its description if the worker must compute its runs, or must log that it is
--- damaged. Otherwise returns nil.
+-- damaged, and hides it from other workers for a while. Otherwise returns nil. Retires one that no worker declares.
 local function check(q, name)
   local schedule, is_damaged = schedules.read(q, name)
   if is_damaged then return deliver(q, name, nil) end

@@ -32,6 +32,7 @@ local function allowances(q, claim, is_wanted, priority)
     if not claim.unknown[name] and is_wanted(q, name, priority) then
       local count = eligible.allowance(q, name)
       if count > 0 then
+        -- This stays above 0, because the names of a used-up quota are in `claim.unknown`.
         if claim.quota_names[name] then count = math.min(count, claim.quota_left) end
         found = found or {}
         found[name] = count
@@ -53,6 +54,7 @@ local function oldest_parked(q, allowed, priority, count)
   local lane_of = {}
   local bound = parked.end_of(priority)
   for name, allowance in pairs(allowed) do
+    -- `delivery.start_members` describes this table. Without a group, a lane has the name of its tasks.
     local lane = { name = name, lane = name, growth = 0 }
     local needs_sorting = #members > 0 -- The members of a single lane are already sorted.
     for _, member in ipairs(parked.peek(q, name, bound, math.min(count, allowance))) do

@@ -123,10 +123,10 @@ local function reply(q, claim)
   }
 end
 
--- Reads and returns the state of the queue, and copies parts of it to `q` and `claim`. A field is false if its key is
--- missing. Other files describe the keys: limits/config.lua (`limits`), due.lua (`next`), ready.lua (`priorities`,
--- `large`), clock_changes.lua (`clock`, `restarting`), selection.lua (`turn`) and reclaim.lua (`sweep`, `expiry`,
--- `cleanup`).
+-- Reads and returns the state of the queue, and copies parts of it to `q` and `claim`. Apart from `priorities` and
+-- `sweep`, a field is false if its key is missing. Other files describe the keys: limits/config.lua (`limits`), due.lua
+-- (`next`), ready.lua (`priorities`, `large`), clock_changes.lua (`clock`, `restarting`), selection.lua (`turn`) and
+-- reclaim.lua (`sweep`, `expiry`, `cleanup`).
 local function read_state(q, claim)
   local root = q.root
   local values = redis.call('MGET',
@@ -314,7 +314,7 @@ end
 -- Tells this worker and the idle ones about the tasks that are left.
 local function announce_backlog(q, claim, state)
   -- This replaces the notifications for tasks that became ready in this call: they are delivered, or count as more.
-  q.notified = claim.has_more or claim.has_suspect_for_others or false
+  q.should_notify = claim.has_more or claim.has_suspect_for_others or false
   if claim.has_more then
     claim.status = 'more'
     if not state.has_backlog then redis.call('SET', q.root .. 'backlog', '1') end
