@@ -17,7 +17,7 @@ pub(crate) struct Function {
     /// Its name on the server.
     name: OnceLock<String>,
     code: &'static str,
-    /// The same operation for a server without functions. It contains all modules, so it is built only when needed.
+    /// The same operation for a server without functions. It is built only when needed.
     script: OnceLock<Script>,
 }
 
@@ -224,9 +224,11 @@ fn functions() -> Loadable {
     Loadable { prefix, text }
 }
 
-/// Returns the code of one operation for EVALSHA.
-fn script_text(Function { operation: name, code, access, .. }: &Function) -> Text {
-    let mut text = Text::common();
+/// The modules, with which every script begins. A copy for each operation would take about 20 MB.
+static PRELUDE: LazyLock<String> = LazyLock::new(|| Text::common().code);
+
+/// Appends the code that runs one operation as a script.
+fn append_script(mut text: Text, Function { operation: name, code, access, .. }: &Function) -> Text {
     text.add("operation", &format!("operations/{name}.lua"), code);
     if *access == Access::Write {
         // A server without free memory checks a script at its first write. PERSIST is never rejected, so the script can
@@ -289,14 +291,14 @@ impl Function {
 
     /// Returns the script that [`Function::as_script`] calls.
     pub(crate) fn script(&self) -> &Script {
-        self.script.get_or_init(|| Script::new(script_text(self).code))
+        self.script.get_or_init(|| Script::with_prelude(&PRELUDE, append_script(Text::default(), self).code))
     }
 
     /// Replaces line numbers of the joined code in an error of this operation with files and lines.
     pub(crate) fn name_lines(&self, message: &str) -> String {
         const IN_SCRIPT: &str = "user_script:";
         if message.contains(IN_SCRIPT) {
-            script_text(self).name_lines(message, IN_SCRIPT)
+            append_script(Text::common(), self).name_lines(message, IN_SCRIPT)
         } else {
             LOADABLE.text.name_lines(message, "user_function:")
         }

@@ -4,14 +4,20 @@ use redis::{Arg, Cmd};
 
 /// A Lua script.
 pub(crate) struct Script {
-    text: String,
+    /// The start of its text, which it shares with other scripts.
+    prelude: &'static str,
+    body: String,
     hash: String,
 }
 
 impl Script {
     pub(crate) fn new(text: String) -> Self {
-        let hash = redis::Script::new(&text).get_hash().to_owned();
-        Self { text, hash }
+        Self::with_prelude("", text)
+    }
+
+    pub(crate) fn with_prelude(prelude: &'static str, body: String) -> Self {
+        let hash = redis::Script::new(&[prelude, &body].concat()).get_hash().to_owned();
+        Self { prelude, body, hash }
     }
 
     /// Returns the hash that identifies the script on a server.
@@ -30,7 +36,7 @@ impl Script {
     /// calling it.
     pub(crate) fn with_text(&self, call: &Cmd) -> Cmd {
         let mut command = redis::cmd("EVAL");
-        command.arg(&self.text);
+        command.arg([self.prelude, &self.body].concat());
         // Skips `EVALSHA` and the hash.
         for argument in call.args_iter().skip(2) {
             // Only SCAN commands have cursors.
@@ -48,7 +54,8 @@ mod tests {
 
     #[test]
     fn a_call_with_the_text_has_the_arguments_of_the_call() {
-        let script = Script::new("return 1".into());
+        let script = Script::with_prelude("return ", "1".into());
+        assert_eq!(script.hash(), Script::new("return 1".into()).hash());
         let mut call = script.call_on(&["root"]);
         call.arg(7).arg(&b"\xff\r\n"[..]).arg("");
         let mut expected = redis::cmd("EVAL");
