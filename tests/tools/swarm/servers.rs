@@ -147,6 +147,15 @@ impl Servers {
         Ok(())
     }
 
+    /// Does the work of autovacuum, if the store is Postgres. A crash resets the statistics that would trigger it, and
+    /// a soak test crashes the server every few minutes.
+    pub(crate) fn vacuum(&self) -> anyhow::Result<()> {
+        if let Some(admin) = self.postgres() {
+            admin.try_run("VACUUM (TRUNCATE false)")?;
+        }
+        Ok(())
+    }
+
     /// Returns the size of the SQLite file with its write-ahead log, that of the Postgres database,
     /// or the used memory of all primaries, in bytes.
     pub(crate) fn size(&self) -> anyhow::Result<u64> {

@@ -43,6 +43,7 @@ pub(crate) async fn run(run: &mut Run, duration: Duration, chart: Option<&Path>)
         for queue in run.plan.queues() {
             eventually(async || run.client.queue(queue).dead_letters().purge("swarm").await).await?;
         }
+        run.servers.lock().await.vacuum()?;
 
         let minutes = began.elapsed().as_secs_f64() / 60.0;
         let resident = run.workers[0].process.lock().await.resident_memory()? as f64 / MIB;
