@@ -172,8 +172,10 @@ async fn files_that_cannot_be_used_are_told_apart() {
     let foreign = scratch.0.join("foreign");
     rusqlite::Connection::open(&foreign).unwrap().execute_batch("CREATE TABLE t (x)").unwrap();
     assert!(text(foreign).contains("another program"));
-    drop(scratch.open());
-    rusqlite::Connection::open(scratch.file()).unwrap().pragma_update(None, "user_version", 99).unwrap();
+    // A dropped store would still lock the file for a moment, and the next one would then fail only at its first call.
+    let newer = rusqlite::Connection::open(scratch.file()).unwrap();
+    schema::create(&newer).unwrap();
+    newer.pragma_update(None, "user_version", 99).unwrap();
     assert!(text(scratch.file()).contains("version 99"));
 }
 
