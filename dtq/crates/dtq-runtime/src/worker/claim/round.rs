@@ -135,7 +135,9 @@ impl ClaimLoop {
         let mut claimed = match self.claim(queue, options).await {
             Ok(claimed) => claimed,
             Err(error) => {
-                queue.log_if_rejected(&error);
+                if self.worker().config.queues.len() > 1 {
+                    queue.log_if_rejected(&error);
+                }
                 round.failed = Some(error);
                 return QueueActivity::after_failure();
             }
