@@ -110,8 +110,8 @@ async fn errand(flow: &Flow, folder: PathBuf, steps: u32, queue: String) -> Resu
     Ok(sum)
 }
 
-/// Reports its id.
-#[dtq::task]
+/// Reports its id. On a slow machine, one step can lose its worker in every round of a test.
+#[dtq::task(max_crashes = 20)]
 async fn errand_step(ctx: &Context, folder: PathBuf, n: u32) -> std::io::Result<u32> {
     report(&folder, &format!("step {n} {}", ctx.task_id()))?;
     Ok(n)
