@@ -151,13 +151,13 @@ async fn each_queue_whose_claims_are_rejected_is_logged_once() {
     admin.run("ALTER TABLE dtq.tasks ADD CONSTRAINT broken CHECK (status <> 'running')");
 
     let worker = fixture.worker(&["--queues", "first,second"]).await;
-    worker.logs("the store rejects the claims", 2).await;
+    worker.logs("violates check constraint", 2).await;
     admin.run("ALTER TABLE dtq.tasks DROP CONSTRAINT broken");
     for handle in handles {
         handle.result(TIMEOUT).await.unwrap();
     }
-    let lines = worker.lines("the store rejects the claims");
-    for queue in ["(queue first, ", "(queue second, "] {
+    let lines = worker.lines("violates check constraint");
+    for queue in [r#"queue="first""#, r#"queue="second""#] {
         assert_eq!(lines.iter().filter(|line| line.contains(queue)).count(), 1, "{lines:?}");
     }
 }

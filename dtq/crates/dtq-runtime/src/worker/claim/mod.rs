@@ -218,22 +218,18 @@ impl ClaimLoop {
 
         let idle = is_last && !state.activity.has_ready();
         self.idle.store(idle, Ordering::Relaxed);
-        let result = match round.failed {
-            Some(error) => Err(error),
-            None if idle => self.wait(state).await,
-            None => Ok(()),
+        let pause = if !round.failures.is_empty() {
+            state.outage.record_failed_claims(&round.failures)
+        } else if idle && let Err(error) = self.wait(state).await {
+            state.outage.record_failure(&error)
+        } else {
+            return state.outage.record_success();
         };
-        match result {
-            Ok(()) => state.outage.record_success(),
-            Err(error) => {
-                let pause = state.outage.record_failure(&error);
-                // A failing queue must not delay the others.
-                if idle {
-                    // The loop receives no notifications during the pause.
-                    state.activity.look_up_all();
-                    self.worker().stopping.run_until_cancelled(tokio::time::sleep(pause)).await;
-                }
-            }
+        // A failing queue must not delay the others.
+        if idle {
+            // The loop receives no notifications during the pause.
+            state.activity.look_up_all();
+            self.worker().stopping.run_until_cancelled(tokio::time::sleep(pause)).await;
         }
     }
 

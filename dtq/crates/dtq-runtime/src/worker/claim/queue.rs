@@ -4,7 +4,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use dtq_core::internal::lock;
-use dtq_core::store::{ClaimReply, StoreError};
+use dtq_core::store::ClaimReply;
 use dtq_core::types::QueueName;
 use tokio::time::Instant;
 
@@ -38,8 +38,6 @@ struct State {
     redelivery: Option<Redelivery>,
     /// When the first claim failed since the latest successful one that asked for tasks.
     failing_since: Option<Instant>,
-    /// The store has rejected one of those claims.
-    is_rejected: bool,
 }
 
 /// Redelivery after a lost reply. If the reply to a claim is lost, the store has delivered tasks that the worker does
@@ -63,7 +61,6 @@ impl Queue {
             schedules_checked: Instant::now(),
             redelivery: None,
             failing_since: None,
-            is_rejected: false,
         };
         Self { name, weight, state: Mutex::new(state) }
     }
@@ -110,19 +107,9 @@ impl Queue {
         *lock(&self.state).failing_since.get_or_insert_with(Instant::now)
     }
 
-    /// Logs the first of a series of rejected claims. An outage is logged once for all queues, which would hide a
-    /// second queue with a fault of its own.
-    pub(crate) fn log_if_rejected(&self, error: &StoreError) {
-        if error.is_call_specific() && !std::mem::replace(&mut lock(&self.state).is_rejected, true) {
-            tracing::error!(queue = %self.name, %error, "the store rejects the claims from this queue");
-        }
-    }
-
     /// Records the reply to a claim that asked for tasks.
     pub(crate) fn claim_succeeded(&self) {
-        let mut state = lock(&self.state);
-        state.failing_since = None;
-        state.is_rejected = false;
+        lock(&self.state).failing_since = None;
     }
 
     /// Records that the reply to a claim may be lost.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dtq_core::internal::failpoint;
 use dtq_core::store::{Claim, ClaimReply, LostAttempt, Quota, Result, StoreError, WorkQuery};
-use dtq_core::types::Status;
+use dtq_core::types::{QueueName, Status};
 use tokio::time::Instant;
 
 use super::ClaimLoop;
@@ -30,8 +30,8 @@ pub(super) struct Round {
     pub(super) has_backlog: bool,
     /// Plain functions were skipped, because no thread was free.
     pub(super) needs_threads: bool,
-    /// The error of the last claim that failed.
-    pub(super) failed: Option<StoreError>,
+    /// The claims that failed.
+    pub(super) failures: Vec<(QueueName, StoreError)>,
 }
 
 /// The tasks that one claim asks for; none by default. [`Claim`] describes the fields.
@@ -135,10 +135,7 @@ impl ClaimLoop {
         let mut claimed = match self.claim(queue, options).await {
             Ok(claimed) => claimed,
             Err(error) => {
-                if self.worker().config.queues.len() > 1 {
-                    queue.log_if_rejected(&error);
-                }
-                round.failed = Some(error);
+                round.failures.push((queue.name.clone(), error));
                 return QueueActivity::after_failure();
             }
         };

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use dtq_core::internal::{backoff, lock};
 use dtq_core::store::{Result, StoreError};
+use dtq_core::types::QueueName;
 use tokio::time::Instant;
 
 /// The longest pause between two retries. A loop continues within two such pauses after the store's return.
@@ -43,7 +44,7 @@ struct State {
     reason: Option<(Reason, Instant)>,
     /// The logged reasons of this outage, the latest one last.
     logged: Vec<Reason>,
-    /// The cluster nodes and subscribers whose failure was logged in this outage.
+    /// The cluster nodes, subscribers and queues whose failure was logged in this outage.
     sources: HashSet<String>,
     /// When an outage was last logged.
     logged_at: Option<Instant>,
@@ -146,13 +147,15 @@ pub(crate) struct Outage {
     operation: &'static str,
     subscriber: Option<&'static str>,
     shared_outage: Arc<SharedOutage>,
-    /// The number of calls that have failed in a row.
+    /// True if the shared state counts this loop as failing.
+    is_failing: bool,
+    /// The number of pauses since the last successful call.
     tries: u32,
 }
 
 impl Outage {
     pub(crate) fn new(operation: &'static str, shared_outage: &Arc<SharedOutage>) -> Self {
-        Self { operation, subscriber: None, shared_outage: shared_outage.clone(), tries: 0 }
+        Self { operation, subscriber: None, shared_outage: shared_outage.clone(), is_failing: false, tries: 0 }
     }
 
     #[cfg(any(test, feature = "subscribers"))]
@@ -181,20 +184,33 @@ impl Outage {
 
     /// Records and logs a failed call. Returns the pause before the next retry.
     pub(crate) fn record_failure(&mut self, error: &StoreError) -> Duration {
-        self.log(error);
+        self.log(error, None);
+        self.next_pause()
+    }
+
+    /// Like [`Self::record_failure`], for the claims of one round.
+    pub(crate) fn record_failed_claims(&mut self, failures: &[(QueueName, StoreError)]) -> Duration {
+        for (queue, error) in failures {
+            self.log(error, Some(queue));
+        }
+        self.next_pause()
+    }
+
+    fn next_pause(&mut self) -> Duration {
         let pause = backoff::exponential_pause(FIRST_PAUSE, MAX_PAUSE, self.tries, fastrand::f64());
         self.tries = self.tries.saturating_add(1);
         pause
     }
 
-    /// Records a failed call in the shared state, and returns the line to log.
-    fn line_for(&self, error: &StoreError) -> Option<LogLine> {
+    /// Records a failed call in the shared state, and returns the line to log. `queue` is the one that is at fault.
+    fn line_for(&mut self, error: &StoreError, queue: Option<&str>) -> Option<LogLine> {
+        let first_of_loop = !std::mem::replace(&mut self.is_failing, true);
         let mut state = lock(&self.shared_outage.0);
-        let line = state.fails(Instant::now(), self.tries == 0, error.into());
+        let line = state.fails(Instant::now(), first_of_loop, error.into());
         // A transient error concerns the whole server, not one subscriber.
         let subscriber = if error.is_transient() { None } else { self.subscriber };
         if !state.logged.is_empty()
-            && let Some(source) = error.node().or(subscriber)
+            && let Some(source) = error.node().or(subscriber).or(queue)
         {
             let is_new_source = state.sources.insert(source.to_owned());
             if is_new_source && line.is_none() {
@@ -204,22 +220,24 @@ impl Outage {
         line
     }
 
-    fn log(&self, error: &StoreError) {
-        let line = self.line_for(error);
+    fn log(&mut self, error: &StoreError, queue: Option<&QueueName>) {
+        // Any other error concerns all queues alike.
+        let queue = queue.filter(|_| error.is_call_specific()).map(QueueName::as_str);
+        let line = self.line_for(error, queue);
         let unlogged = lock(&self.shared_outage.0).unlogged;
         let unlogged_outages = if unlogged > 0 { Some(unlogged) } else { None };
         let operation = self.operation;
         let subscriber = self.subscriber;
         match line {
             Some(LogLine::Outage) => {
-                tracing::warn!(operation, subscriber, %error, unlogged_outages,
+                tracing::warn!(operation, subscriber, queue, %error, unlogged_outages,
                     "store call failed; retrying until the store recovers");
             }
             Some(LogLine::OtherReason) => {
-                tracing::warn!(operation, subscriber, %error, "store still failing, with a different error");
+                tracing::warn!(operation, subscriber, queue, %error, "store still failing, with a different error");
             }
             Some(LogLine::OtherSource) => {
-                tracing::warn!(operation, subscriber, %error, "another node or subscriber is failing");
+                tracing::warn!(operation, subscriber, queue, %error, "another node, queue or subscriber is failing");
             }
             None => tracing::debug!(operation, %error, retries = self.tries, "store still failing"),
         }
@@ -235,7 +253,7 @@ impl Outage {
 
     /// Ends this loop's part of the outage. If that ends a logged outage, returns when it began.
     fn leave(&mut self) -> Option<Instant> {
-        if self.tries == 0 {
+        if !std::mem::take(&mut self.is_failing) {
             return None;
         }
         self.tries = 0;
@@ -270,11 +288,26 @@ mod tests {
         let down = |store: &str| StoreError::timeout("read", store.into(), Duration::ZERO);
         let denied = StoreError::unusable("here".into(), "NOPERM".into());
         let shared = Arc::default();
-        let line = |name, error: &StoreError| Outage::new("test", &shared).of_subscriber(name).line_for(error);
+        let mut loops = Vec::new();
+        let mut line = |name, error: &StoreError| {
+            let mut outage = Outage::new("test", &shared).of_subscriber(name);
+            let line = outage.line_for(error, None);
+            loops.push(outage);
+            line
+        };
         assert_eq!(line("a", &down("here (node n1:1)")), Some(LogLine::Outage));
         assert_eq!(line("a", &down("here (node n2:1)")), Some(LogLine::OtherSource));
         assert_eq!([line("a", &down("here (node n1:1)")), line("b", &down("here"))], [None, None]);
         assert_eq!(["a", "b", "a"].map(|name| line(name, &denied).is_some()), [true, true, false]);
+    }
+
+    #[test]
+    fn a_round_counts_as_one_failure_however_many_claims_fail() {
+        let corrupt = || StoreError::corrupt("claim", "here".into(), "malformed".into());
+        let failures = ["a", "b", "c"].map(|name| (name.parse().unwrap(), corrupt()));
+        let mut outage = Outage::new("test", &Arc::default());
+        assert!(outage.record_failed_claims(&failures) <= FIRST_PAUSE);
+        assert!(outage.leave().is_some(), "one success ends the outage");
     }
 
     const LOOP_BEGINS: bool = true;
