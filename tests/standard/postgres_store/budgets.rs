@@ -73,23 +73,17 @@ async fn a_workflow_of_five_steps_stays_within_its_calls_and_wal() {
     let w = World::postgres().await.through(&url_of(&server, "jobs"), PostgresOptions::default());
     let fixture = WorkerFixture::new(&w);
     let worker = fixture.worker().await;
-    let measure = async |is_inline| {
+    for (is_inline, budget) in [(true, (8, 9_000)), (false, (13, 52_000))] {
         admin.run("SELECT pg_stat_statements_reset()");
+        let began = std::time::Instant::now();
         for _ in 0..WORKFLOWS {
             budget_chain::enqueue(is_inline).on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap();
         }
+        // An attempt that takes long reads its history again, at most once a second.
+        let repeated_reads = total(&admin, "calls", "history").min(began.elapsed().as_secs());
         let wal = total(&admin, "wal_bytes", &format!("{CALLS}|claim|claim_resumptions"));
-        (total(&admin, "calls", CALLS) / WORKFLOWS, wal / WORKFLOWS)
-    };
-    for (is_inline, budget) in [(true, (8, 9_000)), (false, (13, 52_000))] {
-        // An attempt that is held up reads its history again, so one of several measurements is enough.
-        let mut excesses = Vec::new();
-        while let used = measure(is_inline).await
-            && (used.0 > budget.0 || used.1 > budget.1)
-        {
-            excesses.push(used);
-            assert!(excesses.len() < 10, "{excesses:?} all exceed {budget:?}");
-        }
+        let used = ((total(&admin, "calls", CALLS) - repeated_reads) / WORKFLOWS, wal / WORKFLOWS);
+        assert!(used.0 <= budget.0 && used.1 <= budget.1, "{used:?} exceeds {budget:?}");
     }
     worker.stop().await;
 }
