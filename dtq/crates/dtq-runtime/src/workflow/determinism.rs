@@ -20,7 +20,8 @@ const RUNS: usize = 32;
 /// Waits for the first of several futures in a [workflow](crate::Flow), and drops the others.
 ///
 /// It has the syntax of [`tokio::select!`], but always polls its branches from top to bottom, so a replay takes the
-/// branch that was recorded. That order gives no branch priority: the step, timer or signal that happened first wins.
+/// branch that was recorded. That order gives no branch priority: the step, timer or signal that happened first wins,
+/// except that a signal whose sender has got `Ok` never loses against a timer.
 ///
 /// `tokio::select!` polls in random order, and is a compile error in a workflow function. Use this macro in helper
 /// functions, too.
