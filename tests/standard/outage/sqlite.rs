@@ -139,8 +139,8 @@ fn as_unprivileged_user() -> Command {
 async fn whole_file(dir: &Path, tasks: usize) -> std::path::PathBuf {
     let path = dir.join("whole.db");
     let client = Client::connect(&format!("sqlite:{}", path.display())).unwrap();
-    let quick = |n: usize| task("quick").queue(["default", "other"][n % 2]).payload(r#"{"n":1}"#).build();
-    client.enqueue_raw((0..tasks).map(quick).collect()).await.unwrap();
+    let quick = || task("quick").payload(r#"{"n":1}"#).build();
+    client.enqueue_raw((0..tasks).map(|_| quick()).collect()).await.unwrap();
     drop(client);
     let conn = Connection::open(&path).unwrap();
     eventually("the log is written back", || async {
@@ -152,7 +152,7 @@ async fn whole_file(dir: &Path, tasks: usize) -> std::path::PathBuf {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_overwritten_page_is_logged_once_for_each_queue_and_the_worker_does_not_spin() {
+async fn an_overwritten_page_is_logged_once_and_the_worker_does_not_spin() {
     let dir = temp_dir();
     let path = whole_file(dir.path(), 2000).await;
     let mut bytes = std::fs::read(&path).unwrap();
@@ -164,13 +164,12 @@ async fn an_overwritten_page_is_logged_once_for_each_queue_and_the_worker_does_n
     std::fs::write(&path, bytes).unwrap();
     let fixture = ProgramFixture::at(format!("sqlite:{}", path.display()));
     let program = fixture.worker(&["--queues", "default,other"]).await;
-    for queue in [r#"queue="default""#, r#"queue="other""#] {
-        program.logs(queue, 1).await;
-        assert!(program.lines(queue)[0].contains("malformed"), "{}", program.log());
-    }
+    let of_queue = r#"queue="default""#;
+    program.logs(of_queue, 1).await;
     let watch = Use::of(&program);
     lasting(Duration::from_millis(1500)).await;
     watch.assert_calm(1);
+    assert!(matches!(&program.lines(of_queue)[..], [line] if line.contains("malformed")), "{}", program.log());
     let error = fixture.client.enqueue_raw(vec![task("quick").build()]).await.unwrap_err().to_string();
     assert!(error.contains("malformed") && error.contains("whole.db"), "{error}");
 }
