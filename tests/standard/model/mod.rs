@@ -37,7 +37,7 @@ use self::subject::Store;
 const LENGTH: usize = 100;
 /// The number of sequences at full size. The `models` part of the extended tier runs more.
 const CASES: u32 = 50;
-/// The sequences of a run have at least this many operations on average.
+/// With the default seed, the sequences have at least this many operations on average.
 const MIN_AVERAGE_LENGTH: usize = 40;
 
 /// Tries sequences until one fails. Returns the shortest one found, and the reason.
@@ -107,8 +107,10 @@ fn assert_follows_the_model(start: impl AsyncFn() -> World) {
             "DTQ_TEST_SEED={seed}: the shortest sequence found that differs from the model, {count} operations:\n{why}"
         );
     }
+    // With another seed, the sequences can be shorter by chance.
+    let is_usual_run = seed == 1 && cases >= CASES / 2;
     let expected = MIN_AVERAGE_LENGTH * cases as usize;
-    assert!(cases < CASES / 2 || played.get() >= expected, "only {} operations were played", played.get());
+    assert!(!is_usual_run || played.get() >= expected, "only {} operations were played", played.get());
 }
 
 /// Few generated sequences let a task expire after a release, or while its workflow is suspended.
