@@ -64,7 +64,12 @@ impl GivingWay {
         since: Instant,
         error: &StoreError,
     ) -> bool {
-        if is_refusal(error) || !self.has_sent_heartbeats(queue, since) {
+        if is_refusal(error) {
+            // The store has replied, so the heartbeats until now are no evidence against this worker.
+            lock(&self.heartbeats).remove(queue);
+            return false;
+        }
+        if !self.has_sent_heartbeats(queue, since) {
             return false;
         }
         if self.is_pausing() && self.failing_operation() == Some(operation) {
@@ -118,5 +123,26 @@ fn is_refusal(error: &StoreError) -> bool {
     match error {
         StoreError::PartiallyApplied(error) => is_refusal(error),
         error => error.is_call_specific() || matches!(error, StoreError::Refused { .. }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_for_which_calls_were_refused_is_no_reason_to_give_way() {
+        let queue = QueueName::default();
+        let interval = Duration::from_secs(10);
+        let gives_way_after = |errors: &[&StoreError]| {
+            let giving_way = GivingWay::new(interval);
+            let since = Instant::now();
+            lock(&giving_way.heartbeats).insert(queue.clone(), (since, since + 3 * interval));
+            errors.iter().any(|error| giving_way.record_failure(SETTLE, &queue, since, error))
+        };
+        let timeout = StoreError::timeout("settle", "here".into(), interval);
+        let refusal = StoreError::refused("settle", "here".into(), "full".into(), "free some disk space");
+        assert!(gives_way_after(&[&timeout]));
+        assert!(!gives_way_after(&[&refusal, &timeout]));
     }
 }
