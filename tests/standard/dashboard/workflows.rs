@@ -227,7 +227,8 @@ async fn the_version_that_only_ended_a_workflow_is_not_named_for_its_failed_step
     }
     tokio::join!(broken.stop(), healthy.stop());
     let page = open(w, "/failures").await;
-    page.has("Task", "dashboard_bill").has("Version", "broken");
+    // If the other worker has registered first, the page says "only broken".
+    page.has("Task", "dashboard_bill").shows("broken");
     assert!(!page.html.contains("healthy"), "{}", text(&page.html));
 }
 
