@@ -143,23 +143,33 @@ async fn an_error_inside_the_database_names_its_operation_queue_and_task() {
 }
 
 #[tokio::test]
-async fn each_queue_whose_claims_are_rejected_is_logged_once() {
+async fn each_queue_whose_claims_are_rejected_is_logged_once_and_recovers_on_its_own() {
     let (server, admin) = own_server(&[]);
     let fixture = ProgramFixture::at(url_of(&server, "jobs"));
-    let quick = |queue| task("quick").queue(queue).payload(r#"{"n":1}"#).build();
-    let handles: [Handle<u64>; 2] = [fixture.send(quick("first")).await, fixture.send(quick("second")).await];
-    admin.run("ALTER TABLE dtq.tasks ADD CONSTRAINT broken CHECK (status <> 'running')");
-
-    let worker = fixture.worker(&["--queues", "first,second"]).await;
+    let send =
+        async |queue| -> Handle<u64> { fixture.send(task("quick").queue(queue).payload(r#"{"n":1}"#).build()).await };
+    let (first, second) = (send("first").await, send("second").await);
+    for queue in ["first", "second"] {
+        let check = format!("status <> 'running' OR public_id NOT LIKE '{queue}:%'");
+        admin.run(&format!("ALTER TABLE dtq.tasks ADD CONSTRAINT {queue} CHECK ({check})"));
+    }
+    let worker = fixture.worker(&["--queues", "default,first,second", "--concurrency", "1"]).await;
     worker.logs("violates check constraint", 2).await;
-    admin.run("ALTER TABLE dtq.tasks DROP CONSTRAINT broken");
-    for handle in handles {
+
+    // Each of these tasks takes the only slot, which can end a round before it reaches the other queues.
+    for _ in 0..5 {
+        send("default").await.result(TIMEOUT).await.unwrap();
+    }
+    for (queue, handle, recoveries) in [("first", first, 1), ("second", second, 2)] {
+        admin.run(&format!("ALTER TABLE dtq.tasks DROP CONSTRAINT {queue}"));
         handle.result(TIMEOUT).await.unwrap();
+        worker.logs("store recovered", recoveries).await;
+        let lines = worker.lines(&format!("queue={queue:?}"));
+        let is_failure_and_recovery = matches!(&lines[..], [failure, recovery]
+            if failure.contains("violates check constraint") && recovery.contains("store recovered"));
+        assert!(is_failure_and_recovery, "{}", worker.log());
     }
-    let lines = worker.lines("violates check constraint");
-    for queue in [r#"queue="first""#, r#"queue="second""#] {
-        assert_eq!(lines.iter().filter(|line| line.contains(queue)).count(), 1, "{lines:?}");
-    }
+    assert_eq!(worker.lines("store recovered").len(), 2, "{}", worker.log());
 }
 
 #[tokio::test]

@@ -63,7 +63,11 @@ impl ClaimLoop {
     /// A worker with workflows has another loop for their resumptions, which must not wait for a slot.
     pub(crate) fn all(executor: &Executor, monitor: &LoopMonitor, has_subscribers: bool) -> Vec<Self> {
         let WorkerState { config, registry, slots: pools, .. } = &*executor.worker;
-        let queues = || config.queues.iter().map(|(name, weight)| Queue::new(name.clone(), *weight, registry));
+        let rejections: Vec<_> = config.queues.iter().map(|_| Arc::default()).collect();
+        let queues = || {
+            let queues = config.queues.iter().zip(&rejections);
+            queues.map(|((name, weight), rejections)| Queue::new(name.clone(), *weight, registry, rejections))
+        };
         let threads = &pools.shared.functions;
         let claim_loop = |kind: ClaimKind, queues: Vec<Queue>, capacity: Capacity| Self {
             kind,
@@ -218,15 +222,20 @@ impl ClaimLoop {
 
         let idle = is_last && !state.activity.has_ready();
         self.idle.store(idle, Ordering::Relaxed);
-        let pause = if !round.failures.is_empty() {
-            state.outage.record_failed_claims(&round.failures)
-        } else if idle && let Err(error) = self.wait(state).await {
-            state.outage.record_failure(&error)
-        } else {
-            return state.outage.record_success();
+        let result = match round.failed {
+            Some(error) => Err(error),
+            None if idle && round.pause.is_none() => self.wait(state).await,
+            None => Ok(()),
         };
-        // A failing queue must not delay the others.
-        if idle {
+        let pause = match result {
+            Ok(()) => {
+                state.outage.record_success();
+                round.pause
+            }
+            Err(error) => Some(state.outage.record_failure(&error)),
+        };
+        // A failing queue must not hold up the backlog of another.
+        if idle && let Some(pause) = pause {
             // The loop receives no notifications during the pause.
             state.activity.look_up_all();
             self.worker().stopping.run_until_cancelled(tokio::time::sleep(pause)).await;

@@ -1,14 +1,15 @@
 //! A queue that a worker claims from, and what the worker must do for it besides claiming.
 
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dtq_core::internal::lock;
-use dtq_core::store::ClaimReply;
+use dtq_core::store::{ClaimReply, StoreError};
 use dtq_core::types::QueueName;
 use tokio::time::Instant;
 
 use crate::registry::Registry;
+use crate::worker::health::outage::{Outage, SharedOutage};
 
 /// How often a worker requests a redelivery. It is not part of each claim, because the store then compares all leases
 /// that the worker owns.
@@ -38,6 +39,7 @@ struct State {
     redelivery: Option<Redelivery>,
     /// When the first claim failed since the latest successful one that asked for tasks.
     failing_since: Option<Instant>,
+    rejections: Outage,
 }
 
 /// Redelivery after a lost reply. If the reply to a claim is lost, the store has delivered tasks that the worker does
@@ -52,7 +54,8 @@ struct Redelivery {
 }
 
 impl Queue {
-    pub(crate) fn new(name: QueueName, weight: u32, registry: &Registry) -> Self {
+    /// Creates a queue for one claim loop. All loops that claim from it share `rejections`.
+    pub(crate) fn new(name: QueueName, weight: u32, registry: &Registry, rejections: &Arc<SharedOutage>) -> Self {
         let has_schedules = registry.schedules().iter().any(|spec| *spec.id.queue() == name);
         let state = State {
             paused: false,
@@ -61,6 +64,7 @@ impl Queue {
             schedules_checked: Instant::now(),
             redelivery: None,
             failing_since: None,
+            rejections: Outage::new("claim tasks", rejections).of_queue(name.clone()),
         };
         Self { name, weight, state: Mutex::new(state) }
     }
@@ -107,9 +111,16 @@ impl Queue {
         *lock(&self.state).failing_since.get_or_insert_with(Instant::now)
     }
 
+    /// Records and logs a claim that the store has rejected. Returns the pause before the next one.
+    pub(crate) fn claim_rejected(&self, error: &StoreError) -> Duration {
+        lock(&self.state).rejections.record_failure(error)
+    }
+
     /// Records the reply to a claim that asked for tasks.
     pub(crate) fn claim_succeeded(&self) {
-        lock(&self.state).failing_since = None;
+        let mut state = lock(&self.state);
+        state.failing_since = None;
+        state.rejections.record_success();
     }
 
     /// Records that the reply to a claim may be lost.
@@ -140,7 +151,7 @@ mod tests {
 
     #[test]
     fn a_redelivery_is_requested_at_once_and_every_second_until_a_lease_has_passed() {
-        let queue = Queue::new(QueueName::default(), 1, &Registry::default());
+        let queue = Queue::new(QueueName::default(), 1, &Registry::default(), &Arc::default());
         let began = Instant::now();
         let lease = Duration::from_secs(30);
         assert!(!queue.redelivery_is_due(began));
@@ -154,7 +165,7 @@ mod tests {
 
     #[test]
     fn queues_with_schedules_are_checked_more_often() {
-        let queue = Queue::new(QueueName::default(), 1, &Registry::default());
+        let queue = Queue::new(QueueName::default(), 1, &Registry::default(), &Arc::default());
         lock(&queue.state).schedules_checked -= SCHEDULE_INTERVAL;
         assert!(!queue.next_schedule_check().is_zero());
         lock(&queue.state).has_schedules = true;

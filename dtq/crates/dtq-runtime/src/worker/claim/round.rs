@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dtq_core::internal::failpoint;
 use dtq_core::store::{Claim, ClaimReply, LostAttempt, Quota, Result, StoreError, WorkQuery};
-use dtq_core::types::{QueueName, Status};
+use dtq_core::types::Status;
 use tokio::time::Instant;
 
 use super::ClaimLoop;
@@ -30,8 +30,10 @@ pub(super) struct Round {
     pub(super) has_backlog: bool,
     /// Plain functions were skipped, because no thread was free.
     pub(super) needs_threads: bool,
-    /// The claims that failed.
-    pub(super) failures: Vec<(QueueName, StoreError)>,
+    /// The error of the last claim that failed because of an outage.
+    pub(super) failed: Option<StoreError>,
+    /// If the store has rejected a claim: the pause before the next one.
+    pub(super) pause: Option<Duration>,
 }
 
 /// The tasks that one claim asks for; none by default. [`Claim`] describes the fields.
@@ -135,7 +137,11 @@ impl ClaimLoop {
         let mut claimed = match self.claim(queue, options).await {
             Ok(claimed) => claimed,
             Err(error) => {
-                round.failures.push((queue.name.clone(), error));
+                if error.is_call_specific() {
+                    round.pause = Some(queue.claim_rejected(&error));
+                } else {
+                    round.failed = Some(error);
+                }
                 return QueueActivity::after_failure();
             }
         };

@@ -30,7 +30,8 @@ pub(crate) fn format_millis(duration: Duration) -> humantime::FormattedDuration 
     humantime::format_duration(Duration::from_millis(millis))
 }
 
-/// The outage state that all loops of a worker share, so that an outage is logged once.
+/// The outage state that all loops of a worker share, so that an outage is logged once. Each queue has another one for
+/// the claims that the store rejects, because that fault begins and ends on its own.
 #[derive(Debug, Default)]
 pub(crate) struct SharedOutage(Mutex<State>);
 
@@ -44,7 +45,7 @@ struct State {
     reason: Option<(Reason, Instant)>,
     /// The logged reasons of this outage, the latest one last.
     logged: Vec<Reason>,
-    /// The cluster nodes, subscribers and queues whose failure was logged in this outage.
+    /// The cluster nodes and subscribers whose failure was logged in this outage.
     sources: HashSet<String>,
     /// When an outage was last logged.
     logged_at: Option<Instant>,
@@ -146,16 +147,20 @@ impl State {
 pub(crate) struct Outage {
     operation: &'static str,
     subscriber: Option<&'static str>,
+    queue: Option<QueueName>,
     shared_outage: Arc<SharedOutage>,
-    /// True if the shared state counts this loop as failing.
-    is_failing: bool,
-    /// The number of pauses since the last successful call.
+    /// The number of calls that have failed in a row.
     tries: u32,
 }
 
 impl Outage {
     pub(crate) fn new(operation: &'static str, shared_outage: &Arc<SharedOutage>) -> Self {
-        Self { operation, subscriber: None, shared_outage: shared_outage.clone(), is_failing: false, tries: 0 }
+        Self { operation, subscriber: None, queue: None, shared_outage: shared_outage.clone(), tries: 0 }
+    }
+
+    pub(crate) fn of_queue(mut self, name: QueueName) -> Self {
+        self.queue = Some(name);
+        self
     }
 
     #[cfg(any(test, feature = "subscribers"))]
@@ -184,33 +189,20 @@ impl Outage {
 
     /// Records and logs a failed call. Returns the pause before the next retry.
     pub(crate) fn record_failure(&mut self, error: &StoreError) -> Duration {
-        self.log(error, None);
-        self.next_pause()
-    }
-
-    /// Like [`Self::record_failure`], for the claims of one round.
-    pub(crate) fn record_failed_claims(&mut self, failures: &[(QueueName, StoreError)]) -> Duration {
-        for (queue, error) in failures {
-            self.log(error, Some(queue));
-        }
-        self.next_pause()
-    }
-
-    fn next_pause(&mut self) -> Duration {
+        self.log(error);
         let pause = backoff::exponential_pause(FIRST_PAUSE, MAX_PAUSE, self.tries, fastrand::f64());
         self.tries = self.tries.saturating_add(1);
         pause
     }
 
-    /// Records a failed call in the shared state, and returns the line to log. `queue` is the one that is at fault.
-    fn line_for(&mut self, error: &StoreError, queue: Option<&str>) -> Option<LogLine> {
-        let first_of_loop = !std::mem::replace(&mut self.is_failing, true);
+    /// Records a failed call in the shared state, and returns the line to log.
+    fn line_for(&self, error: &StoreError) -> Option<LogLine> {
         let mut state = lock(&self.shared_outage.0);
-        let line = state.fails(Instant::now(), first_of_loop, error.into());
+        let line = state.fails(Instant::now(), self.tries == 0, error.into());
         // A transient error concerns the whole server, not one subscriber.
         let subscriber = if error.is_transient() { None } else { self.subscriber };
         if !state.logged.is_empty()
-            && let Some(source) = error.node().or(subscriber).or(queue)
+            && let Some(source) = error.node().or(subscriber)
         {
             let is_new_source = state.sources.insert(source.to_owned());
             if is_new_source && line.is_none() {
@@ -220,14 +212,13 @@ impl Outage {
         line
     }
 
-    fn log(&mut self, error: &StoreError, queue: Option<&QueueName>) {
-        // Any other error concerns all queues alike.
-        let queue = queue.filter(|_| error.is_call_specific()).map(QueueName::as_str);
-        let line = self.line_for(error, queue);
+    fn log(&self, error: &StoreError) {
+        let line = self.line_for(error);
         let unlogged = lock(&self.shared_outage.0).unlogged;
         let unlogged_outages = if unlogged > 0 { Some(unlogged) } else { None };
         let operation = self.operation;
         let subscriber = self.subscriber;
+        let queue = self.queue.as_ref().map(QueueName::as_str);
         match line {
             Some(LogLine::Outage) => {
                 tracing::warn!(operation, subscriber, queue, %error, unlogged_outages,
@@ -237,7 +228,7 @@ impl Outage {
                 tracing::warn!(operation, subscriber, queue, %error, "store still failing, with a different error");
             }
             Some(LogLine::OtherSource) => {
-                tracing::warn!(operation, subscriber, queue, %error, "another node, queue or subscriber is failing");
+                tracing::warn!(operation, subscriber, queue, %error, "another node or subscriber is failing");
             }
             None => tracing::debug!(operation, %error, retries = self.tries, "store still failing"),
         }
@@ -247,13 +238,13 @@ impl Outage {
     pub(crate) fn record_success(&mut self) {
         if let Some(since) = self.leave() {
             let after = format_millis(since.elapsed());
-            tracing::info!(%after, "store recovered");
+            tracing::info!(%after, queue = self.queue.as_ref().map(QueueName::as_str), "store recovered");
         }
     }
 
     /// Ends this loop's part of the outage. If that ends a logged outage, returns when it began.
     fn leave(&mut self) -> Option<Instant> {
-        if !std::mem::take(&mut self.is_failing) {
+        if self.tries == 0 {
             return None;
         }
         self.tries = 0;
@@ -288,26 +279,11 @@ mod tests {
         let down = |store: &str| StoreError::timeout("read", store.into(), Duration::ZERO);
         let denied = StoreError::unusable("here".into(), "NOPERM".into());
         let shared = Arc::default();
-        let mut loops = Vec::new();
-        let mut line = |name, error: &StoreError| {
-            let mut outage = Outage::new("test", &shared).of_subscriber(name);
-            let line = outage.line_for(error, None);
-            loops.push(outage);
-            line
-        };
+        let line = |name, error: &StoreError| Outage::new("test", &shared).of_subscriber(name).line_for(error);
         assert_eq!(line("a", &down("here (node n1:1)")), Some(LogLine::Outage));
         assert_eq!(line("a", &down("here (node n2:1)")), Some(LogLine::OtherSource));
         assert_eq!([line("a", &down("here (node n1:1)")), line("b", &down("here"))], [None, None]);
         assert_eq!(["a", "b", "a"].map(|name| line(name, &denied).is_some()), [true, true, false]);
-    }
-
-    #[test]
-    fn a_round_counts_as_one_failure_however_many_claims_fail() {
-        let corrupt = || StoreError::corrupt("claim", "here".into(), "malformed".into());
-        let failures = ["a", "b", "c"].map(|name| (name.parse().unwrap(), corrupt()));
-        let mut outage = Outage::new("test", &Arc::default());
-        assert!(outage.record_failed_claims(&failures) <= FIRST_PAUSE);
-        assert!(outage.leave().is_some(), "one success ends the outage");
     }
 
     const LOOP_BEGINS: bool = true;
