@@ -28,6 +28,8 @@ pub(crate) struct GivingWay {
     heartbeat_interval: Duration,
     /// For each queue, the first and the latest heartbeat of a series without a gap.
     heartbeats: Mutex<HashMap<QueueName, (Instant, Instant)>>,
+    /// When the store last refused an operation on a queue.
+    refusals: Mutex<HashMap<(&'static str, QueueName), Instant>>,
     fault: Mutex<Option<Fault>>,
 }
 
@@ -41,7 +43,7 @@ struct Fault {
 
 impl GivingWay {
     pub(crate) fn new(heartbeat_interval: Duration) -> Self {
-        Self { heartbeat_interval, heartbeats: Mutex::default(), fault: Mutex::default() }
+        Self { heartbeat_interval, heartbeats: Mutex::default(), refusals: Mutex::default(), fault: Mutex::default() }
     }
 
     /// Records a successful heartbeat.
@@ -64,11 +66,13 @@ impl GivingWay {
         since: Instant,
         error: &StoreError,
     ) -> bool {
+        let key = (operation, queue.clone());
         if is_refusal(error) {
-            // The store has replied, so the heartbeats until now are no evidence against this worker.
-            lock(&self.heartbeats).remove(queue);
+            lock(&self.refusals).insert(key, Instant::now());
             return false;
         }
+        // Until the latest refusal, the store's replies have reached this worker.
+        let since = lock(&self.refusals).get(&key).map_or(since, |&refused_at| since.max(refused_at));
         if !self.has_sent_heartbeats(queue, since) {
             return false;
         }
@@ -131,18 +135,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_time_for_which_calls_were_refused_is_no_reason_to_give_way() {
+    fn the_time_for_which_an_operation_was_refused_is_no_reason_to_give_way() {
         let queue = QueueName::default();
         let interval = Duration::from_secs(10);
-        let gives_way_after = |errors: &[&StoreError]| {
-            let giving_way = GivingWay::new(interval);
-            let since = Instant::now();
-            lock(&giving_way.heartbeats).insert(queue.clone(), (since, since + 3 * interval));
-            errors.iter().any(|error| giving_way.record_failure(SETTLE, &queue, since, error))
-        };
+        let refusal = StoreError::refused("any", "here".into(), "full".into(), "free some disk space");
         let timeout = StoreError::timeout("settle", "here".into(), interval);
-        let refusal = StoreError::refused("settle", "here".into(), "full".into(), "free some disk space");
-        assert!(gives_way_after(&[&timeout]));
-        assert!(!gives_way_after(&[&refusal, &timeout]));
+        let gives_way_after_refusal_of = |operation| {
+            let giving_way = GivingWay::new(interval);
+            let now = Instant::now();
+            let since = now - 3 * interval;
+            lock(&giving_way.heartbeats).insert(queue.clone(), (since, now));
+            assert!(!giving_way.record_failure(operation, &queue, since, &refusal));
+            giving_way.record_failure(SETTLE, &queue, since, &timeout)
+        };
+        assert!(!gives_way_after_refusal_of(SETTLE));
+        assert!(gives_way_after_refusal_of("another operation"));
     }
 }
