@@ -227,8 +227,9 @@ async fn the_version_that_only_ended_a_workflow_is_not_named_for_its_failed_step
     }
     tokio::join!(broken.stop(), healthy.stop());
     let page = open(w, "/failures").await;
-    // If the other worker has registered first, the page says "only broken".
-    page.has("Task", "dashboard_bill").shows("broken");
+    // The version is a suspect if the other worker has registered first.
+    let version = if page.html.contains("only broken") { "only broken" } else { "broken" };
+    page.has("Task", "dashboard_bill").has("Version", version);
     assert!(!page.html.contains("healthy"), "{}", text(&page.html));
 }
 
