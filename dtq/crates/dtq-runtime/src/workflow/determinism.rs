@@ -21,7 +21,7 @@ const RUNS: usize = 32;
 ///
 /// It has the syntax of [`tokio::select!`], but always polls its branches from top to bottom, so a replay takes the
 /// branch that was recorded. That order gives no branch priority: the step, timer or signal that happened first wins,
-/// except that a signal whose sender has got `Ok` never loses against a timer.
+/// except that a signal still wins if it arrives before a worker has fired the timer.
 ///
 /// `tokio::select!` polls in random order, and is a compile error in a workflow function. Use this macro in helper
 /// functions, too.
