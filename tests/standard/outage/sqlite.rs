@@ -163,13 +163,12 @@ async fn an_overwritten_page_is_logged_once_and_the_worker_does_not_spin() {
     bytes[usize::try_from(first_pages).unwrap()..].fill(0xa5);
     std::fs::write(&path, bytes).unwrap();
     let fixture = ProgramFixture::at(format!("sqlite:{}", path.display()));
-    let program = fixture.worker(&["--queues", "default,other"]).await;
-    let of_queue = r#"queue="default""#;
-    program.logs(of_queue, 1).await;
+    let program = fixture.worker(&[]).await;
+    program.logs("malformed", 1).await;
     let watch = Use::of(&program);
     lasting(Duration::from_millis(1500)).await;
     watch.assert_calm(1);
-    assert!(matches!(&program.lines(of_queue)[..], [line] if line.contains("malformed")), "{}", program.log());
+    assert_eq!(program.lines("error=claim").len(), 1, "{}", program.log());
     let error = fixture.client.enqueue_raw(vec![task("quick").build()]).await.unwrap_err().to_string();
     assert!(error.contains("malformed") && error.contains("whole.db"), "{error}");
 }

@@ -163,13 +163,13 @@ async fn each_queue_whose_claims_are_rejected_is_logged_once_and_recovers_on_its
     for (queue, handle, recoveries) in [("first", first, 1), ("second", second, 2)] {
         admin.run(&format!("ALTER TABLE dtq.tasks DROP CONSTRAINT {queue}"));
         handle.result(TIMEOUT).await.unwrap();
-        worker.logs("store recovered", recoveries).await;
+        worker.logs("accepts claims again", recoveries).await;
         let lines = worker.lines(&format!("queue={queue:?}"));
         let is_failure_and_recovery = matches!(&lines[..], [failure, recovery]
-            if failure.contains("violates check constraint") && recovery.contains("store recovered"));
+            if failure.contains("violates check constraint") && recovery.contains("accepts claims again"));
         assert!(is_failure_and_recovery, "{}", worker.log());
     }
-    assert_eq!(worker.lines("store recovered").len(), 2, "{}", worker.log());
+    assert_eq!(worker.lines("store recovered"), [""; 0]);
 }
 
 #[tokio::test]

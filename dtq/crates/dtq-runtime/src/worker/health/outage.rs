@@ -220,17 +220,20 @@ impl Outage {
         let subscriber = self.subscriber;
         let queue = self.queue.as_ref().map(QueueName::as_str);
         match line {
+            Some(LogLine::Outage) if queue.is_some() => {
+                tracing::error!(queue, %error, "the store rejects the claims from this queue");
+            }
             Some(LogLine::Outage) => {
-                tracing::warn!(operation, subscriber, queue, %error, unlogged_outages,
+                tracing::warn!(operation, subscriber, %error, unlogged_outages,
                     "store call failed; retrying until the store recovers");
             }
             Some(LogLine::OtherReason) => {
-                tracing::warn!(operation, subscriber, queue, %error, "store still failing, with a different error");
+                tracing::warn!(operation, subscriber, %error, "store still failing, with a different error");
             }
             Some(LogLine::OtherSource) => {
-                tracing::warn!(operation, subscriber, queue, %error, "another node or subscriber is failing");
+                tracing::warn!(operation, subscriber, %error, "another node or subscriber is failing");
             }
-            None => tracing::debug!(operation, %error, retries = self.tries, "store still failing"),
+            None => tracing::debug!(operation, queue, %error, retries = self.tries, "store still failing"),
         }
     }
 
@@ -238,7 +241,10 @@ impl Outage {
     pub(crate) fn record_success(&mut self) {
         if let Some(since) = self.leave() {
             let after = format_millis(since.elapsed());
-            tracing::info!(%after, queue = self.queue.as_ref().map(QueueName::as_str), "store recovered");
+            match &self.queue {
+                Some(queue) => tracing::info!(queue = queue.as_str(), %after, "the store accepts claims again"),
+                None => tracing::info!(%after, "store recovered"),
+            }
         }
     }
 
