@@ -29,7 +29,7 @@ use dtq_tests::{World, sized};
 use proptest::strategy::Strategy;
 use proptest::test_runner::{Config, RngAlgorithm, TestCaseError, TestError, TestRng, TestRunner};
 
-use self::operations::{ALL, ClaimRequest, Delay, End, New, Operation};
+use self::operations::{ALL, ClaimRequest, Delay, End, New, Operation, WorkflowAction};
 use self::play::{Disagreement, play};
 use self::subject::Store;
 
@@ -113,40 +113,71 @@ fn assert_follows_the_model(start: impl AsyncFn() -> World) {
     assert!(!is_usual_run || played.get() >= expected, "only {} operations were played", played.get());
 }
 
-/// Few generated sequences let a task expire after a release, or while its workflow is suspended.
-#[test]
-fn the_stores_agree_on_rare_expiries() {
-    let new = New {
-        queue: 0,
-        priority: 5,
-        delay: Delay::Now,
-        max_attempts: 1,
-        dead_letter: true,
-        retention: 10,
-        ttl: Some(1),
-        key: None,
-        unique: None,
-        has_common_arguments: false,
-    };
-    let claim = || {
-        Operation::Claim(ClaimRequest { kind: ClaimKind::Tasks, queue: 0, worker: 0, max: ALL, lease: 1, sweep: true })
-    };
+const NEW: New = New {
+    queue: 0,
+    priority: 5,
+    delay: Delay::Now,
+    max_attempts: 1,
+    dead_letter: true,
+    retention: 10,
+    ttl: None,
+    key: None,
+    unique: None,
+    has_common_arguments: false,
+};
+
+const CLAIM: Operation =
+    Operation::Claim(ClaimRequest { kind: ClaimKind::Tasks, queue: 0, worker: 0, max: ALL, lease: 1, sweep: true });
+
+/// Plays a sequence that is rarely generated.
+fn assert_stores_agree(operations: &[Operation]) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let worlds = runtime.block_on(async { [World::sqlite().await, World::postgres().await, World::redis().await] });
+    let results = worlds.map(|world| play(operations, &mut Store::new(&runtime, world)));
+    assert!(results.iter().all(Result::is_ok), "{results:#?}");
+}
+
+#[test]
+fn the_stores_agree_on_an_expiry_after_a_release_or_a_suspension() {
+    let new = New { ttl: Some(1), ..NEW };
     let suspend = End::Suspend { until: None, misses_an_entry: false };
     let delayed = New { delay: Delay::After(1), ..new.clone() };
     for (steps, end) in [(vec![], End::Release), (vec![new.clone()], suspend), (vec![delayed], suspend)] {
-        let operations = [
+        assert_stores_agree(&[
             Operation::Enqueue(vec![new.clone()]),
-            claim(),
+            CLAIM,
             Operation::Activation { running: 0, reopens: false, steps, end: Some(end) },
             Operation::Advance(2),
-            claim(),
+            CLAIM,
             Operation::Settle(vec![(0, end)]),
-        ];
-        let worlds = runtime.block_on(async { [World::sqlite().await, World::postgres().await, World::redis().await] });
-        let results = worlds.map(|world| play(&operations, &mut Store::new(&runtime, world)));
-        assert!(results.iter().all(Result::is_ok), "{results:#?}");
+        ]);
     }
+}
+
+#[test]
+fn the_stores_agree_on_a_shared_step_whose_first_workflow_has_no_record() {
+    let step = New { key: Some(0), has_common_arguments: true, ..NEW };
+    let call_step = |end| Operation::Activation { running: 0, reopens: false, steps: vec![step.clone()], end };
+    assert_stores_agree(&[
+        Operation::Enqueue(vec![New { dead_letter: false, retention: 0, ..NEW }]),
+        CLAIM,
+        call_step(Some(End::Fail)),
+        Operation::Enqueue(vec![NEW]),
+        CLAIM,
+        call_step(None),
+        Operation::CancelSteps { back: 0, may_be_stale: false, only_latest: false, force: false },
+    ]);
+}
+
+#[test]
+fn the_stores_agree_on_the_forced_cancellation_of_a_retrying_workflow() {
+    assert_stores_agree(&[
+        Operation::Enqueue(vec![NEW]),
+        CLAIM,
+        Operation::Call(0, vec![]),
+        Operation::Settle(vec![(0, End::Retry(1))]),
+        Operation::OnWorkflow(0, WorkflowAction::Cancel { force: true }),
+    ]);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use dtq::types::event::EventKind;
 use dtq::types::{Attempt, ErrorKind, QueueStats, Status};
 
-use super::answers::{Answer, Cancelled, RESULT, Renewed, Reply, Seen, SeenTask, Step, WITHDRAWN, Why};
+use super::answers::{Answer, Cancelled, Entry, RESULT, Renewed, Reply, Seen, SeenTask, Step, WITHDRAWN, Why};
 use super::keys::OwnedKey;
 use super::operations::{Delay, End, New, QUEUES, Ticks};
 use super::workflows::{Flow, Link};
@@ -236,10 +236,11 @@ impl Model {
         match task.status {
             status if status.is_terminal() => return Cancelled::Finished(status),
             status if task.has_started() => {
-                self.cancel_workflow(number, force);
                 if force && status != Status::Running && !self.has_steps(number) {
+                    self.append(number, Entry::Cancel { force }, false);
                     return self.cancel_at_once(number);
                 }
+                self.cancel_workflow(number, force);
             }
             Status::Running => task.cancel_requested = true,
             _ => return self.cancel_at_once(number),

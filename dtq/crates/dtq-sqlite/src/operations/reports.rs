@@ -88,6 +88,10 @@ impl QueueTxn<'_> {
             self.conn.execute("DELETE FROM log WHERE task = ?1", [seq])?;
         }
         if flags.is_workflow() {
+            // A step that the workflow has never cancelled keeps its task, so no other workflow may cancel that either.
+            let sql = "UPDATE tasks SET flags = flags & ~?2
+                       WHERE seq IN (SELECT task FROM steps WHERE workflow = ?1 AND NOT dropped)";
+            self.conn.execute(sql, [seq, TaskFlags::ONLY_FOR_STEPS.bits()])?;
             for sql in [
                 "DELETE FROM workflows WHERE task = ?1",
                 "DELETE FROM history WHERE task = ?1",
