@@ -203,8 +203,10 @@ async fn start_too_short(fixture: &WorkerFixture<'_>) -> (Handle<Option<u64>>, T
     let worker = deploy::<TooShort>(fixture).await;
     let workflow = Call::new(TooShort).dead_letter(false).on(&fixture.client).await.unwrap();
     fixture.reaches(&workflow, Status::Waiting).await;
+    // On a cluster, the queue of the step reports its id later.
+    let read_step = async || fixture.client.history(workflow.id()).await.unwrap().steps().next()?.task.clone();
+    let step = eventually("the step has an id", read_step).await;
     worker.stop().await;
-    let step = fixture.client.history(workflow.id()).await.unwrap().steps().next().unwrap().task.clone().unwrap();
     (workflow, step)
 }
 
