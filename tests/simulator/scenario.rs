@@ -527,11 +527,18 @@ impl Command {
 }
 
 impl Call {
-    /// Returns true if the call names another queue than the one that counts the limits of a task. Such a call is
-    /// invalid.
-    fn leaves_limits_of(&self, task: &[TaskOption]) -> bool {
-        task.iter().any(TaskOption::is_limit)
-            && find!(self.1, CallOption::With(TaskOption::InQueue(queue)) => queue)
+    /// Returns true if the call names another queue than the one that has the limits or the keys of a task. Such a call
+    /// is invalid.
+    fn leaves_queue_of(&self, task: &[TaskOption]) -> bool {
+        use TaskOption::*;
+        let has_own_key = self.1.iter().any(|option| matches!(option, CallOption::With(IdempotencyKey { .. })));
+        let is_bound = |option: &TaskOption| match option {
+            Unique(_) | Debounce(_) => true,
+            IdempotencyKey { .. } => !has_own_key,
+            option => option.is_limit(),
+        };
+        task.iter().any(is_bound)
+            && find!(self.1, CallOption::With(InQueue(queue)) => queue)
                 .is_some_and(|queue| queue != Queue::declared_in(task))
     }
 
@@ -614,7 +621,7 @@ impl Scenario {
             Change::NewOptions(id, options) => {
                 let is_ordered = options.iter().any(|option| matches!(option, TaskOption::Ordered { .. }));
                 let mut calls = self.functions.iter().flat_map(Function::commands).flat_map(Command::calls);
-                !is_ordered && !calls.any(|call| call.0 == *id && call.leaves_limits_of(options))
+                !is_ordered && !calls.any(|call| call.0 == *id && call.leaves_queue_of(options))
             }
             Change::RenameFailureHandlers | Change::DoubleTimers | Change::QueueInlineStepsIn(_) => true,
         };
@@ -630,7 +637,7 @@ impl Scenario {
     /// workflows that the previous version has started.
     fn may_be_invalid(&self, command: &Command) -> bool {
         let Command::Step(call @ Call(id, options)) = command else { return false };
-        if self.functions.iter().any(|function| function.id == *id && call.leaves_limits_of(&function.options)) {
+        if self.functions.iter().any(|function| function.id == *id && call.leaves_queue_of(&function.options)) {
             return true;
         }
         let mut of_task =
