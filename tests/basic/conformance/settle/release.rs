@@ -241,7 +241,7 @@ async fn a_delivered_history_equals_the_stored_one(w: &World) {
 
         let delivered =
             w.claim_with(Claim { kind: ClaimKind::Resumptions, ..claim_request(1) }).await.histories.remove(id);
-        assert_eq!(delivered.is_some(), w.schema().is_some() && text.len() < 100);
+        assert_eq!(delivered.is_some(), w.is_postgres() && text.len() < 100);
         let Some(delivered) = delivered else { continue };
         let outdated = HistoryCursor { fingerprint: "1".into(), ..cursor.clone() };
         for cursor in [HistoryCursor::default(), cursor, outdated] {
