@@ -62,9 +62,10 @@ impl Play {
                 }
                 Step::Claim(request)
             }
-            Operation::Settle(ends) => Step::Settle(
-                ends.iter().map(|&(back, end)| self.end(self.grant(back)?, end)).collect::<Option<Vec<_>>>()?,
-            ),
+            Operation::Settle(ends) => {
+                let ends = ends.iter().map(|&(back, end)| self.end(self.grant(back)?, end));
+                Step::Settle(ends.collect::<Option<Vec<_>>>().filter(|ends| !self.suspends_after_own_step(ends))?)
+            }
             Operation::Call(back, steps) => self.call(self.grant(*back)?, steps, false),
             Operation::Activation { running, reopens, steps, end } => match (self.current_grant(*running)?, end) {
                 (grant, Some(end)) if steps.is_empty() => self.settle(grant, *end)?,
@@ -120,6 +121,16 @@ impl Play {
             WorkflowAction::Signal => Step::Signal(workflow),
             WorkflowAction::Cancel { force } => Step::Cancel { task: workflow, force },
             WorkflowAction::Requeue => Step::TaskAction(workflow, Action::Requeue(RequeueFrom::Finished)),
+        })
+    }
+
+    /// Returns true if a batch settles a step, and then suspends its workflow. A store may make that workflow ready at
+    /// once, or leave that to the next claim.
+    fn suspends_after_own_step(&self, ends: &[(usize, End)]) -> bool {
+        let task = |grant: usize| self.model.grants[grant].task;
+        ends.iter().enumerate().any(|(at, &(workflow, end))| {
+            matches!(end, End::Suspend { .. })
+                && ends[..at].iter().any(|&(step, _)| self.model.awaits(task(workflow), task(step)))
         })
     }
 

@@ -54,6 +54,10 @@ impl Model {
         self.flow(workflow).is_some_and(|flow| !flow.links.is_empty())
     }
 
+    pub(super) fn awaits(&self, workflow: usize, task: usize) -> bool {
+        self.flow(workflow).is_some_and(|flow| flow.links.iter().any(|link| link.task == task))
+    }
+
     pub(super) fn wakes(&self, workflow: usize) -> usize {
         self.flow(workflow).map_or(0, |flow| flow.wakes)
     }

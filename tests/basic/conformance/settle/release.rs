@@ -7,7 +7,7 @@ use dtq::store::{
     SignalOutcome, SignalRequest, Suspension, SuspensionKind, TaskAction, Transition,
 };
 use dtq::types::event::EventKind;
-use dtq::types::{Delivery, ErrorKind, Failure, Status, Timestamp};
+use dtq::types::{Delivery, ErrorKind, Failure, Status, Timestamp, WorkflowStep};
 use dtq_tests::workflow_requests::first_advance;
 use dtq_tests::{LEASE, World, claim_request, on_all_stores, task, worker};
 
@@ -251,7 +251,21 @@ async fn a_delivered_history_equals_the_stored_one(w: &World) {
     }
 }
 
+async fn a_step_that_ends_in_the_same_batch_as_the_suspension_resumes_its_workflow(w: &World) {
+    let workflow = w.running(task("flow").workflow()).await;
+    let mut step = task("step").build();
+    step.step = Some(WorkflowStep::new(workflow.lease.task_id.clone(), 0));
+    assert!(w.store().advance(first_advance(&workflow.lease, vec![step])).await.unwrap());
+    let settlements = vec![
+        Settlement { delivery: w.claim_one().await, transition: Transition::Succeeded { result: None } },
+        Settlement { delivery: workflow, transition: suspension(SuspensionKind::Idle, None) },
+    ];
+    w.store().settle(settlements).await.unwrap();
+    assert_eq!(resumptions(w).await.len(), 1);
+}
+
 on_all_stores! {
+    a_step_that_ends_in_the_same_batch_as_the_suspension_resumes_its_workflow,
     a_write_and_its_suspension_have_the_same_effect_in_one_call_or_two,
     a_delivered_history_equals_the_stored_one,
     a_workflow_that_yields_waits_behind_the_other_tasks,
