@@ -92,8 +92,6 @@ impl LimitMonitor {
         if *earlier_rates != rates {
             (*earlier_rates, *times) = (rates.clone(), Vec::new());
         }
-        // The event of a start can be read after the clock was set back.
-        times.retain(|&time| time <= now);
         times.push(now);
         let exceeded = rates.into_iter().find(|rate| exceeds(*rate, times))?;
         Some(format!("the starts in {scope:?} exceed {exceeded}"))
