@@ -2,6 +2,7 @@
 
 pub(crate) mod completion;
 pub(crate) mod current;
+pub(crate) mod failing_since;
 pub(crate) mod inline;
 pub(crate) mod once;
 pub(crate) mod progress;

@@ -16,9 +16,9 @@ use futures_util::TryFutureExt;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::runtime::Handle;
-use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
+use super::failing_since::FailingSince;
 use super::progress::Reporting;
 use crate::secret::decoding::decode_in_handler;
 
@@ -82,8 +82,14 @@ pub(crate) struct OnceStore {
 
 /// A worker that gives way to others if its calls keep failing.
 pub(crate) trait GivesWay: Send + Sync {
-    /// Records a call that has been failing on a queue since a time, and returns true if the worker must give way.
-    fn must_give_way(&self, operation: &'static str, queue: &QueueName, since: Instant, error: &StoreError) -> bool;
+    /// Records a failed call on a queue, and returns true if the worker must give way.
+    fn must_give_way(
+        &self,
+        operation: &'static str,
+        queue: &QueueName,
+        since: &FailingSince,
+        error: &StoreError,
+    ) -> bool;
 
     fn record_success(&self, operation: &'static str);
 }
@@ -205,7 +211,7 @@ impl OnceStore {
     where
         F: Future<Output = StoreResult<T>>,
     {
-        let (mut tries, mut failing_since) = (0, None);
+        let (mut tries, failing_since) = (0, FailingSince::default());
         loop {
             let error = match call().await {
                 Err(error) if !error.is_call_specific() => error,
@@ -216,11 +222,10 @@ impl OnceStore {
                     return reply;
                 }
             };
-            let since = *failing_since.get_or_insert_with(Instant::now);
             if self
                 .worker
                 .upgrade()
-                .is_some_and(|worker| worker.must_give_way(operation, lease.task_id.queue(), since, &error))
+                .is_some_and(|worker| worker.must_give_way(operation, lease.task_id.queue(), &failing_since, &error))
             {
                 return Err(error);
             }

@@ -1,7 +1,6 @@
 //! Settles finished attempts in batches. Attempts that end during a store call are settled by the next call,
 //! so no timer is needed. These batches are unrelated to the `batch` option of a task.
 
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -11,8 +10,8 @@ use dtq_core::types::Status;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::mpsc;
-use tokio::time::Instant;
 
+use crate::context::failing_since::FailingSince;
 use crate::worker::by_queue::by_queue;
 use crate::worker::health::giving_way::SETTLE;
 use crate::worker::health::outage::Outage;
@@ -174,12 +173,11 @@ async fn try_send(worker: &WorkerState, settlements: &[Settlement], outage: &mut
 /// effect the second time. The leases are renewed meanwhile, unless the worker must give way.
 async fn send(worker: &WorkerState, settlements: &[Settlement], outage: &mut Outage) -> Result<()> {
     failpoint::reach("settle", "before");
-    let failing_since = OnceLock::new();
+    let failing_since = FailingSince::default();
     let has_given_way = AtomicBool::new(false);
     let record_failure = |error: &StoreError| {
-        let since = *failing_since.get_or_init(Instant::now);
         let queue = settlements.first().map(|first| first.delivery.lease.task_id.queue());
-        if queue.is_some_and(|queue| worker.giving_way.record_failure(SETTLE, queue, since, error)) {
+        if queue.is_some_and(|queue| worker.giving_way.record_failure(SETTLE, queue, &failing_since, error)) {
             stop_renewing(worker, settlements);
             has_given_way.store(true, Ordering::Relaxed);
         }

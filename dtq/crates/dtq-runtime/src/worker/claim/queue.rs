@@ -8,6 +8,7 @@ use dtq_core::store::{ClaimReply, StoreError};
 use dtq_core::types::QueueName;
 use tokio::time::Instant;
 
+use crate::context::failing_since::FailingSince;
 use crate::registry::Registry;
 use crate::worker::health::outage::{Outage, SharedOutage};
 
@@ -25,6 +26,8 @@ const DISCOVERY_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) struct Queue {
     pub(crate) name: QueueName,
     pub(crate) weight: u32,
+    /// Since when the claims that ask for tasks have been failing.
+    pub(crate) failing_since: FailingSince,
     state: Mutex<State>,
 }
 
@@ -37,8 +40,7 @@ struct State {
     /// When the worker last checked for due schedules.
     schedules_checked: Instant,
     redelivery: Option<Redelivery>,
-    /// When the first claim failed since the latest successful one that asked for tasks.
-    failing_since: Option<Instant>,
+    /// The claims that the store has rejected. They are logged apart from the worker's outages.
     rejections: Outage,
 }
 
@@ -63,10 +65,9 @@ impl Queue {
             has_due_tasks: false,
             schedules_checked: Instant::now(),
             redelivery: None,
-            failing_since: None,
             rejections: Outage::new("claim tasks", rejections).of_queue(name.clone()),
         };
-        Self { name, weight, state: Mutex::new(state) }
+        Self { name, weight, failing_since: FailingSince::default(), state: Mutex::new(state) }
     }
 
     /// Records the reply to a claim.
@@ -106,11 +107,6 @@ impl Queue {
         std::mem::take(&mut lock(&self.state).has_due_tasks)
     }
 
-    /// Records a failed claim, and returns since when the claims have been failing.
-    pub(crate) fn claim_failed(&self) -> Instant {
-        *lock(&self.state).failing_since.get_or_insert_with(Instant::now)
-    }
-
     /// Records and logs a claim that the store has rejected. Returns the pause before the next one.
     pub(crate) fn claim_rejected(&self, error: &StoreError) -> Duration {
         lock(&self.state).rejections.record_failure(error)
@@ -118,9 +114,8 @@ impl Queue {
 
     /// Records the reply to a claim that asked for tasks.
     pub(crate) fn claim_succeeded(&self) {
-        let mut state = lock(&self.state);
-        state.failing_since = None;
-        state.rejections.record_success();
+        self.failing_since.reset();
+        lock(&self.state).rejections.record_success();
     }
 
     /// Records that the reply to a claim may be lost.

@@ -249,7 +249,7 @@ impl ClaimLoop {
         let worker = self.worker();
         worker.contact.record_failure(&queue.name, worker.store());
         if max > 0 {
-            worker.giving_way.record_failure(RECEIVE, &queue.name, queue.claim_failed(), error);
+            worker.giving_way.record_failure(RECEIVE, &queue.name, &queue.failing_since, error);
         }
         if error.may_be_applied() {
             queue.reply_lost(worker.config.lease, Instant::now());

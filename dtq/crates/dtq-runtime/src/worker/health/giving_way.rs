@@ -13,6 +13,8 @@ use dtq_core::store::StoreError;
 use dtq_core::types::QueueName;
 use tokio::time::Instant;
 
+use crate::context::failing_since::FailingSince;
+
 /// The operation that a worker reports if its settlements keep failing.
 pub(crate) const SETTLE: &str = "settle tasks";
 
@@ -28,8 +30,6 @@ pub(crate) struct GivingWay {
     heartbeat_interval: Duration,
     /// For each queue, the first and the latest heartbeat of a series without a gap.
     heartbeats: Mutex<HashMap<QueueName, (Instant, Instant)>>,
-    /// When the store last refused an operation on a queue.
-    refusals: Mutex<HashMap<(&'static str, QueueName), Instant>>,
     fault: Mutex<Option<Fault>>,
 }
 
@@ -43,7 +43,7 @@ struct Fault {
 
 impl GivingWay {
     pub(crate) fn new(heartbeat_interval: Duration) -> Self {
-        Self { heartbeat_interval, heartbeats: Mutex::default(), refusals: Mutex::default(), fault: Mutex::default() }
+        Self { heartbeat_interval, heartbeats: Mutex::default(), fault: Mutex::default() }
     }
 
     /// Records a successful heartbeat.
@@ -57,22 +57,15 @@ impl GivingWay {
         *latest = now;
     }
 
-    /// Records a failed call of an operation that has not succeeded on a queue `since` an earlier failure. Returns true
-    /// if the worker must give way.
+    /// Records a failed call of an operation on a queue. Returns true if the worker must give way.
     pub(crate) fn record_failure(
         &self,
         operation: &'static str,
         queue: &QueueName,
-        since: Instant,
+        since: &FailingSince,
         error: &StoreError,
     ) -> bool {
-        let key = (operation, queue.clone());
-        if is_refusal(error) {
-            lock(&self.refusals).insert(key, Instant::now());
-            return false;
-        }
-        // Until the latest refusal, the store's replies have reached this worker.
-        let since = lock(&self.refusals).get(&key).map_or(since, |&refused_at| since.max(refused_at));
+        let Some(since) = since.record(error) else { return false };
         if !self.has_sent_heartbeats(queue, since) {
             return false;
         }
@@ -122,33 +115,27 @@ impl GivingWay {
     }
 }
 
-/// Returns true if the store has replied, and would refuse the call of another worker too.
-fn is_refusal(error: &StoreError) -> bool {
-    match error {
-        StoreError::PartiallyApplied(error) => is_refusal(error),
-        error => error.is_call_specific() || matches!(error, StoreError::Refused { .. }),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn the_time_for_which_an_operation_was_refused_is_no_reason_to_give_way() {
+    #[tokio::test(start_paused = true)]
+    async fn the_time_for_which_an_operation_was_refused_is_no_reason_to_give_way() {
         let queue = QueueName::default();
         let interval = Duration::from_secs(10);
         let refusal = StoreError::refused("any", "here".into(), "full".into(), "free some disk space");
         let timeout = StoreError::timeout("settle", "here".into(), interval);
-        let gives_way_after_refusal_of = |operation| {
-            let giving_way = GivingWay::new(interval);
-            let now = Instant::now();
-            let since = now - 3 * interval;
-            lock(&giving_way.heartbeats).insert(queue.clone(), (since, now));
-            assert!(!giving_way.record_failure(operation, &queue, since, &refusal));
-            giving_way.record_failure(SETTLE, &queue, since, &timeout)
-        };
-        assert!(!gives_way_after_refusal_of(SETTLE));
-        assert!(gives_way_after_refusal_of("another operation"));
+        let giving_way = GivingWay::new(interval);
+        let [refused, unanswered] = [FailingSince::default(), FailingSince::default()];
+        let gives_way = |since, error| giving_way.record_failure(SETTLE, &queue, since, error);
+
+        assert!(!gives_way(&refused, &timeout) && !gives_way(&unanswered, &timeout));
+        for _ in 0..4 {
+            tokio::time::advance(interval).await;
+            giving_way.record_heartbeat(&queue, false);
+            assert!(!gives_way(&refused, &refusal));
+        }
+        assert!(!gives_way(&refused, &timeout));
+        assert!(gives_way(&unanswered, &timeout));
     }
 }

@@ -10,7 +10,7 @@ pub(crate) mod unknown_tasks;
 
 use std::io;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 
 use dtq_core::build;
 use dtq_core::internal::ids;
@@ -34,6 +34,7 @@ use super::health::liveness::Liveness;
 use super::health::outage::{Outage, SharedOutage};
 use super::pruning::Pruner;
 use crate::client::Client;
+use crate::context::failing_since::FailingSince;
 use crate::context::once::GivesWay;
 use crate::context::progress::PendingReports;
 use crate::context::shared_state::States;
@@ -166,10 +167,8 @@ impl WorkerState {
         queue: &QueueName,
         call: impl Fn() -> F,
     ) -> Result<T, StoreError> {
-        let failing_since = OnceLock::new();
-        let gives_way = |error: &StoreError| {
-            self.giving_way.record_failure(operation, queue, *failing_since.get_or_init(Instant::now), error)
-        };
+        let failing_since = FailingSince::default();
+        let gives_way = |error: &StoreError| self.giving_way.record_failure(operation, queue, &failing_since, error);
         let call = || async {
             match call().await {
                 Err(error) if !gives_way(&error) => Err(error),
@@ -182,7 +181,13 @@ impl WorkerState {
 }
 
 impl GivesWay for WorkerState {
-    fn must_give_way(&self, operation: &'static str, queue: &QueueName, since: Instant, error: &StoreError) -> bool {
+    fn must_give_way(
+        &self,
+        operation: &'static str,
+        queue: &QueueName,
+        since: &FailingSince,
+        error: &StoreError,
+    ) -> bool {
         self.giving_way.record_failure(operation, queue, since, error)
     }
 
