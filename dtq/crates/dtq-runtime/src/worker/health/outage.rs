@@ -221,7 +221,7 @@ impl Outage {
         let queue = self.queue.as_ref().map(QueueName::as_str);
         match line {
             Some(LogLine::Outage) if queue.is_some() => {
-                tracing::error!(queue, %error, "the store rejects the claims from this queue");
+                tracing::error!(queue, %error, unlogged_outages, "the store rejects the claims from this queue");
             }
             Some(LogLine::Outage) => {
                 tracing::warn!(operation, subscriber, %error, unlogged_outages,
