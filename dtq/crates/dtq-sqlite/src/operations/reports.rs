@@ -88,16 +88,14 @@ impl QueueTxn<'_> {
             self.conn.execute("DELETE FROM log WHERE task = ?1", [seq])?;
         }
         if flags.is_workflow() {
+            self.conn.execute("DELETE FROM workflows WHERE task = ?1", [seq])?;
+            self.conn.execute("DELETE FROM history WHERE task = ?1", [seq])?;
+            let sql = "DELETE FROM steps WHERE workflow = ?1 RETURNING task, dropped";
+            let steps: Vec<(i64, bool)> = self.conn.query_all(sql, [seq], |row| Ok((row.get(0)?, row.get(1)?)))?;
             // A step that the workflow has never cancelled keeps its task, so no other workflow may cancel that either.
-            let sql = "UPDATE tasks SET flags = flags & ~?2
-                       WHERE seq IN (SELECT task FROM steps WHERE workflow = ?1 AND NOT dropped)";
-            self.conn.execute(sql, [seq, TaskFlags::ONLY_FOR_STEPS.bits()])?;
-            for sql in [
-                "DELETE FROM workflows WHERE task = ?1",
-                "DELETE FROM history WHERE task = ?1",
-                "DELETE FROM steps WHERE workflow = ?1",
-            ] {
-                self.conn.execute(sql, [seq])?;
+            for (task, _) in steps.into_iter().filter(|(_, is_dropped)| !is_dropped) {
+                let sql = "UPDATE tasks SET flags = flags & ~?2 WHERE seq = ?1";
+                self.conn.execute(sql, [task, TaskFlags::ONLY_FOR_STEPS.bits()])?;
             }
         }
         if flags.is_step() {
