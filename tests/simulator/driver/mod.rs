@@ -129,6 +129,9 @@ impl Driver<'_> {
             }
             Action::SetClockBack(seconds) => {
                 self.limits.forget_starts();
+                if self.platform.has_monotonic_event_times() {
+                    self.limits.distrust_times_until(self.client.store().now().await?);
+                }
                 self.run.ledger().tasks.values_mut().for_each(|task| task.postponed_until = None);
                 self.platform.set_clock_back(Duration::from_secs(*seconds));
             }

@@ -48,6 +48,11 @@ pub(crate) trait Platform {
 
     fn set_clock_back(&self, by: Duration);
 
+    /// Returns true if the times of events stand still while a clock that was set back catches up.
+    fn has_monotonic_event_times(&self) -> bool {
+        false
+    }
+
     /// Returns the tables or keys that contain data of tasks, as opposed to data of queues and workers.
     fn task_data(&self) -> LocalBoxFuture<'_, Result<Vec<String>, StoreError>>;
 }

@@ -38,6 +38,9 @@ pub(crate) struct Connection {
 
 /// The store of a scenario.
 pub(crate) trait Server {
+    /// See [`Platform::has_monotonic_event_times`].
+    const HAS_MONOTONIC_EVENT_TIMES: bool = false;
+
     fn start() -> Self;
 
     fn port(&self) -> u16;
@@ -106,6 +109,10 @@ impl<S: Server> Platform for RealTime<S> {
 
     fn is_real_time(&self) -> bool {
         true
+    }
+
+    fn has_monotonic_event_times(&self) -> bool {
+        S::HAS_MONOTONIC_EVENT_TIMES
     }
 
     fn revision(&self) -> Option<String> {

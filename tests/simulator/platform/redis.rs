@@ -18,6 +18,8 @@ pub(crate) struct Redis {
 }
 
 impl Server for Redis {
+    const HAS_MONOTONIC_EVENT_TIMES: bool = true;
+
     fn start() -> Self {
         Self { server: ServerConfig::for_tests().start().unwrap() }
     }

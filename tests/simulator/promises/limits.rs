@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dtq::types::TaskId;
 use dtq::types::event::EventKind;
 use dtq::types::limits::{GroupLimits, Rate};
+use dtq::types::{TaskId, Timestamp};
 
 use super::{Promise, Violation};
 use crate::ledger::{Event, Ledger};
@@ -42,12 +42,19 @@ pub(crate) struct LimitMonitor {
     backlog: BTreeSet<TaskId>,
     /// The times of the starts since the rates of a scope last changed, in milliseconds.
     starts: BTreeMap<Scope, (Vec<Rate>, Vec<i64>)>,
+    /// Up to this time, in milliseconds, an event does not say when it happened.
+    times_stand_still_until: Option<i64>,
 }
 
 impl LimitMonitor {
     /// Called when the clock was set back.
     pub(crate) fn forget_starts(&mut self) {
         self.starts.clear();
+    }
+
+    /// Called before the clock is set back from `now`, if the times of events then stand still.
+    pub(crate) fn distrust_times_until(&mut self, now: Timestamp) {
+        self.times_stand_still_until = self.times_stand_still_until.max(Some(now.as_millis()));
     }
 
     /// Checks the next event of a task. The `witnesses` were alive before and after it.
@@ -87,6 +94,9 @@ impl LimitMonitor {
         if bounds.iter().any(|bounds| bounds.concurrency.is_some_and(|limit| running > limit as usize)) {
             return Some(format!("{running} tasks run in {scope:?}"));
         }
+        if self.times_stand_still_until.is_some_and(|until| now <= until) {
+            return None;
+        }
         let rates: Vec<_> = bounds.iter().filter_map(|bounds| bounds.rate).collect();
         let (earlier_rates, times) = self.starts.entry(scope.clone()).or_default();
         if *earlier_rates != rates {
@@ -94,7 +104,7 @@ impl LimitMonitor {
         }
         times.push(now);
         let exceeded = rates.into_iter().find(|rate| exceeds(*rate, times))?;
-        Some(format!("the starts in {scope:?} exceed {exceeded}"))
+        Some(format!("the starts in {scope:?} exceed {exceeded}: {times:?}"))
     }
 
     fn check_depth(
@@ -229,4 +239,14 @@ fn exceeds(rate: Rate, times: &[i64]) -> bool {
     let [starts, seconds, burst] = rate.parts().map(i64::from);
     let now = times[times.len() - 1];
     (1..).zip(times.iter().rev()).any(|(count, since)| (count - burst) * seconds * 1000 > (now - since + 1) * starts)
+}
+
+#[test]
+fn a_rate_is_checked_again_when_the_clock_has_caught_up() {
+    let mut monitor = LimitMonitor::default();
+    monitor.distrust_times_until(Timestamp::from_millis(1000));
+    let scope = Scope { queue: Queue::ALL[0], function: None, group: None };
+    let bounds = [Bounds { rate: Some(Rate::per_second(1)), ..Bounds::default() }];
+    let is_excess = [1000, 1000, 1001, 1002].map(|at| monitor.check_start(scope.clone(), &bounds, at).is_some());
+    assert_eq!(is_excess, [false, false, false, true]);
 }

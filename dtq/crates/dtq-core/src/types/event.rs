@@ -142,7 +142,8 @@ buildable!(
     pub struct Event {
         /// The kind.
         pub kind: EventKind,
-        /// When it happened, by the store's clock.
+        /// When it happened, by the store's clock. On Redis, the times of a queue's events never decrease: after the
+        /// clock was set back, they stand still until it has caught up.
         pub at: Timestamp,
         /// The task.
         pub task: Option<TaskId>,
