@@ -575,31 +575,35 @@ async fn a_lost_lease_uses_an_attempt_of_the_running_step(w: &World) {
 
 async fn steps_that_may_have_crashed_their_worker_run_one_at_a_time(w: &World) {
     let fixture = WorkerFixture::new(w);
-    let handles = flow_inline_wait::enqueue_many([(); 3]).on(&fixture.client).await.unwrap();
-    let mut config = WorkerFixture::config().lease(Duration::from_secs(3));
-    config.heartbeat = Duration::from_millis(200);
-    let worker = fixture.worker_with(config).await;
+    flow_inline_wait::enqueue_many([(); 3]).on(&fixture.client).await.unwrap();
+    // This worker acts as if it had crashed: it has no free slot, and renews no lease during the test.
+    let mut config = WorkerFixture::config().concurrency(3).lease(HOUR);
+    config.heartbeat = HOUR;
+    let lost = fixture.worker_with(config).await;
     fixture.probe.wait_for("waits", 3).await;
+    w.advance(2 * HOUR);
     let unknown = vec!["flow_inline_wait".to_owned()];
     let reclaim = Claim { unknown, sweep: true, worker: dtq_tests::worker("other"), ..claim_request(1) };
     let are_reclaimed = async || {
         w.advance(Duration::from_secs(4));
         w.store().claim(reclaim.clone()).await.unwrap();
-        (w.record(handles[0].id()).await.crashes > 0).then_some(())
+        (w.stats().await.running == 0).then_some(())
     };
     eventually("the workflows are reclaimed", are_reclaimed).await;
-    fixture.probe.wait_for("cancelled", 3).await;
+    let worker = fixture.worker().await;
 
     // Each step has one attempt left.
     fixture.probe.wait_for("waits", 4).await;
     eventually("the others wait", async || (w.stats().await.waiting == 2).then_some(())).await;
     assert_eq!(fixture.probe.count("waits"), 4);
-    fixture.probe.open(3);
+    // The three attempts that have lost their leases also wait at the gate.
+    fixture.probe.open(6);
     let all_succeed = async || {
         w.advance(Duration::from_millis(20));
         (w.stats().await.succeeded == 3).then_some(())
     };
     eventually("all succeed", all_succeed).await;
+    lost.stop().await;
     worker.stop().await;
 }
 
