@@ -44,7 +44,7 @@ pub use processes::*;
 pub use queues::{all_pages, applied};
 pub use replies::{Reply, existing, in_progress};
 pub use schedules::{NIGHTLY, due_run, every};
-pub use seeds::{cases, first_seed, sized};
+pub use seeds::{DEFAULT_SEED, cases, first_seed, sized};
 pub use servers::*;
 #[cfg(feature = "simulation")]
 pub use simulation::{SimulatedDatabase, SimulatedProcess, StoreCall, run_simulated, simulate};

@@ -1,8 +1,11 @@
 //! The variables that select the cases of random tests, and the sizes of slow ones.
 
-/// Returns the first seed of a random test: `DTQ_TEST_SEED`, or 1.
+/// The first seed of a random test, unless `DTQ_TEST_SEED` is set.
+pub const DEFAULT_SEED: u64 = 1;
+
+/// Returns the first seed of a random test: `DTQ_TEST_SEED`, or [`DEFAULT_SEED`].
 pub fn first_seed() -> u64 {
-    number_in("DTQ_TEST_SEED").unwrap_or(1)
+    number_in("DTQ_TEST_SEED").unwrap_or(DEFAULT_SEED)
 }
 
 /// Returns the number of cases of a random test: `DTQ_TEST_CASES`, or the test's default.

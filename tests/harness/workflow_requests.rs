@@ -1,8 +1,10 @@
 //! Requests with which tests act as the worker of a workflow.
 
 use dtq_core::store::{AdvanceRequest, HistoryCursor};
-use dtq_core::types::{Lease, NewTask};
+use dtq_core::types::{Delivery, Lease, NewTask, WorkflowStep};
 use serde_json::value::RawValue;
+
+use crate::{TaskBuilder, World};
 
 /// Returns JSON text as a raw value.
 pub fn json(text: &str) -> Box<RawValue> {
@@ -24,4 +26,11 @@ pub fn first_advance(lease: &Lease, tasks: Vec<NewTask>) -> AdvanceRequest {
         tasks,
         replace: None,
     }
+}
+
+/// Calls a task as the first step of a running workflow.
+pub async fn call_step(w: &World, workflow: &Delivery, step: TaskBuilder) {
+    let mut step = step.build();
+    step.step = Some(WorkflowStep::new(workflow.lease.task_id.clone(), 0));
+    assert!(w.store().advance(first_advance(&workflow.lease, vec![step])).await.unwrap());
 }

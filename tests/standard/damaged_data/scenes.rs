@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use dtq::store::{DeclaredLimits, Suspension, Transition};
 use dtq::types::limits::GroupLimits;
-use dtq::types::{Delivery, FailureHandler, NewTask, OnDeadLetter, Status, TaskId, WorkflowStep};
-use dtq_tests::workflow_requests::first_advance;
+use dtq::types::{Delivery, FailureHandler, OnDeadLetter, Status, TaskId};
+use dtq_tests::workflow_requests::call_step;
 use dtq_tests::{TaskBuilder, World, task};
 use fastrand::Rng;
 
@@ -127,9 +127,7 @@ async fn limit_to_one(w: &World, name: &str, rng: &mut Rng) {
 pub(super) async fn waiting_for_step(w: &World, workflow: TaskBuilder, step: TaskBuilder) -> (TaskId, TaskId) {
     let delivery = w.running(workflow).await;
     let id = delivery.lease.task_id.clone();
-    let mut step: NewTask = step.delay(DELAY).build();
-    step.step = Some(WorkflowStep::new(id.clone(), 0));
-    assert!(w.store().advance(first_advance(&delivery.lease, vec![step])).await.unwrap());
+    call_step(w, &delivery, step.delay(DELAY)).await;
 
     let suspension = Suspension { writes: 1, waits_for: "its step".into(), ..Suspension::default() };
     w.settle_to(&delivery, Transition::Suspend(suspension), Status::Waiting).await;

@@ -25,7 +25,7 @@ mod workflows;
 use std::cell::Cell;
 
 use dtq::store::ClaimKind;
-use dtq_tests::{World, sized};
+use dtq_tests::{DEFAULT_SEED, World, sized};
 use proptest::strategy::Strategy;
 use proptest::test_runner::{Config, RngAlgorithm, TestCaseError, TestError, TestRng, TestRunner};
 
@@ -108,7 +108,7 @@ fn assert_follows_the_model(start: impl AsyncFn() -> World) {
         );
     }
     // With another seed, the sequences can be shorter by chance.
-    let is_usual_run = seed == 1 && cases >= CASES / 2;
+    let is_usual_run = seed == DEFAULT_SEED && cases >= CASES / 2;
     let expected = MIN_AVERAGE_LENGTH * cases as usize;
     assert!(!is_usual_run || played.get() >= expected, "only {} operations were played", played.get());
 }

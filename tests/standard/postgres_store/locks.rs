@@ -7,8 +7,8 @@ use dtq::store::{
     Suspension, Transition,
 };
 use dtq::types::limits::LimitChanges;
-use dtq::types::{Delivery, NewTask, OnDeadLetter, Status, WorkflowStep};
-use dtq_tests::workflow_requests::{first_advance, json};
+use dtq::types::{OnDeadLetter, Status};
+use dtq_tests::workflow_requests::{call_step, first_advance, json};
 use dtq_tests::{
     Fault, Program, ProgramFixture, Proxy, Reply, TIMEOUT, TaskBuilder, World, claim_request, drains, eventually, info,
     lasting, promptly, task,
@@ -144,12 +144,6 @@ async fn plain_tasks_inline_steps_and_renewals_do_not_wait_for_the_lock_of_their
         assert!(error.is_transient() && !error.may_be_applied(), "{error}");
     })
     .await;
-}
-
-async fn call_step(w: &World, workflow: &Delivery, step: TaskBuilder) {
-    let step =
-        dtq_core::build!(NewTask { step: Some(WorkflowStep::new(workflow.lease.task_id.clone(), 0)), ..step.build() });
-    assert!(w.store().advance(first_advance(&workflow.lease, vec![step])).await.unwrap());
 }
 
 #[tokio::test]

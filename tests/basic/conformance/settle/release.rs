@@ -7,8 +7,8 @@ use dtq::store::{
     SignalOutcome, SignalRequest, Suspension, SuspensionKind, TaskAction, Transition,
 };
 use dtq::types::event::EventKind;
-use dtq::types::{Delivery, ErrorKind, Failure, Status, Timestamp, WorkflowStep};
-use dtq_tests::workflow_requests::first_advance;
+use dtq::types::{Delivery, ErrorKind, Failure, Status, Timestamp};
+use dtq_tests::workflow_requests::{call_step, first_advance};
 use dtq_tests::{LEASE, World, claim_request, on_all_stores, task, worker};
 
 async fn a_released_task_is_queued_again_at_once(w: &World) {
@@ -253,9 +253,7 @@ async fn a_delivered_history_equals_the_stored_one(w: &World) {
 
 async fn a_step_that_ends_in_the_same_batch_as_the_suspension_resumes_its_workflow(w: &World) {
     let workflow = w.running(task("flow").workflow()).await;
-    let mut step = task("step").build();
-    step.step = Some(WorkflowStep::new(workflow.lease.task_id.clone(), 0));
-    assert!(w.store().advance(first_advance(&workflow.lease, vec![step])).await.unwrap());
+    call_step(w, &workflow, task("step")).await;
     let settlements = vec![
         Settlement { delivery: w.claim_one().await, transition: Transition::Succeeded { result: None } },
         Settlement { delivery: workflow, transition: suspension(SuspensionKind::Idle, None) },
