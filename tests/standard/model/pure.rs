@@ -326,6 +326,7 @@ impl Model {
         self.free_at_end(number, status);
         let now = self.now;
         let task = self.task(number);
+        task.suspended = false;
         // A requeue of its workflow may need it.
         let is_needed = if status == Status::Succeeded { task.lives.0 > 0 } else { task.has_started() };
         let is_kept = status == Status::DeadLettered || task.parent.is_some() && is_needed;
