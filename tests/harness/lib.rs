@@ -28,6 +28,8 @@ mod statuses;
 mod tables;
 mod tasks;
 mod transitions;
+#[cfg(feature = "standard")]
+pub mod upgrades;
 mod worker_fixture;
 pub mod workflow_requests;
 mod world;

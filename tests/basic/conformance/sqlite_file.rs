@@ -105,7 +105,7 @@ async fn a_file_of_another_version_is_refused() {
         Connection::open(w.file()).unwrap().execute_batch(&format!("PRAGMA user_version = {version}")).unwrap();
         let error = refusal(&w.file());
         assert!(matches!(error, StoreError::Unusable { .. }), "{error:?}");
-        assert!(error.to_string().contains(&format!("the file has schema version {version}")), "{error}");
+        assert!(error.to_string().contains(&format!("format {version},")), "{error}");
     }
 }
 

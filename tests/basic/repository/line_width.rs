@@ -5,7 +5,7 @@ use std::fs;
 use dtq_tests::workspace_dir;
 use walkdir::{DirEntry, WalkDir};
 
-const GENERATED: [&str; 2] = ["target", "previous_version/recorded"];
+const GENERATED: [&str; 2] = ["target", "upgrades/recorded"];
 
 fn is_skipped(entry: &DirEntry) -> bool {
     let is_hidden = entry.file_name().to_string_lossy().starts_with('.');

@@ -23,7 +23,7 @@ pub use {
 };
 
 /// Returns the path of a program in `tests/programs`. Cargo builds these before it runs any test of this package.
-fn test_program(name: &str) -> PathBuf {
+pub(crate) fn test_program(name: &str) -> PathBuf {
     crate::folders::profile_dir().join(name)
 }
 

@@ -38,6 +38,14 @@ impl ServerClock {
         command.env(PRELOAD, library()).env("DTQ_TEST_CLOCK", &self.file);
     }
 
+    /// The same for a user who may not read the build output.
+    pub(super) fn preload_copy_into(&self, command: &mut Command) -> std::io::Result<()> {
+        let copy = self.file.with_file_name(LIBRARY);
+        std::fs::copy(library(), &copy)?;
+        command.env(PRELOAD, copy).env("DTQ_TEST_CLOCK", &self.file);
+        Ok(())
+    }
+
     /// Moves the server's clock forward.
     ///
     /// # Panics

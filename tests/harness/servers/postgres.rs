@@ -9,8 +9,8 @@ use std::process::{Child, Command, Stdio};
 use anyhow::{Context, ensure};
 use tempfile::TempDir;
 
-use super::retry;
 use super::server::{free_port, retry_port_conflicts};
+use super::{ServerClock, retry};
 use crate::processes::send_signal;
 use crate::temp_dir;
 
@@ -32,6 +32,7 @@ pub struct PostgresServer {
     port: u16,
     /// Each has the form `name=value`.
     settings: Vec<String>,
+    clock: Option<ServerClock>,
     dir: TempDir,
 }
 
@@ -68,8 +69,8 @@ impl PostgresServer {
         let output = command.args(&create[1..]).args(["--pgdata=data", "--no-sync"]).output().context(NOT_INSTALLED)?;
         ensure!(output.status.success(), "{} failed: {}", create[0], String::from_utf8_lossy(&output.stderr));
 
-        let mut server =
-            Self { child: None, port: 0, settings: settings.iter().map(ToString::to_string).collect(), dir };
+        let settings = settings.iter().map(ToString::to_string).collect();
+        let mut server = Self { child: None, port: 0, settings, clock: None, dir };
         retry_port_conflicts(|| {
             server.port = free_port()?;
             server.start_again()
@@ -82,8 +83,24 @@ impl PostgresServer {
         let mut command = unprivileged(&programs().join("postgres"), self.dir.path())?;
         command.args(["-D", "data", "-h", "127.0.0.1", "-k", "", "-p", &self.port.to_string()]);
         command.args(self.settings.iter().flat_map(|setting| ["-c", setting]));
+        if let Some(clock) = &self.clock {
+            clock.preload_copy_into(&mut command)?;
+        }
         self.child = Some(start_logged(&mut command, self.dir.path(), "is ready to accept")?);
         Ok(())
+    }
+
+    /// Restarts the server with a [`clock`](Self::clock).
+    pub fn with_movable_clock(mut self) -> anyhow::Result<Self> {
+        self.stop()?;
+        self.clock = Some(ServerClock::new(self.dir.path()));
+        self.start_again()?;
+        Ok(self)
+    }
+
+    /// Returns its movable clock.
+    pub fn clock(&self) -> &ServerClock {
+        self.clock.as_ref().expect("a server with a movable clock")
     }
 
     /// Returns the output of `pg_dump` with these options, as SQL for any client.

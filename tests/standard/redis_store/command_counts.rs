@@ -102,30 +102,30 @@ fn assert_within(counts: &[Counts; 3], recorded: [u64; 3]) {
 #[tokio::test]
 async fn a_batch_that_keeps_nothing() {
     let counts = round(BATCH, forgotten, Transition::Succeeded { result: None }).await;
-    assert_within(&counts, [133, 7, 7]);
+    assert_within(&counts, [134, 8, 8]);
 }
 
 #[tokio::test]
 async fn a_batch_with_results() {
     let counts = round(BATCH, || task("counted"), Transition::Succeeded { result: Some("7".into()) }).await;
     // Two writes for the records of each tenth of a second, and two for their size.
-    assert_within(&counts, [133, 7, 13]);
+    assert_within(&counts, [134, 8, 14]);
 }
 
 #[tokio::test]
 async fn a_batch_of_retries() {
     let transition = Transition::Retry { delay: Duration::from_secs(60), failure: failure("not yet") };
-    assert_within(&round(BATCH, || task("counted"), transition).await, [133, 7, 144]);
+    assert_within(&round(BATCH, || task("counted"), transition).await, [134, 8, 145]);
 }
 
 #[tokio::test]
 async fn one_task() {
     let counts = round(1, forgotten, Transition::Succeeded { result: None }).await;
-    assert_within(&counts, [5, 7, 7]);
+    assert_within(&counts, [6, 8, 8]);
 }
 
 /// A task with default settings, and a worker with free slots. With the three calls and the wait for the notification
-/// these are 25 commands.
+/// these are 28 commands.
 #[tokio::test]
 async fn an_everyday_task() {
     let w = settled_in().await;
@@ -133,7 +133,7 @@ async fn an_everyday_task() {
     let (claimed, claim) = counted(&w, w.claim_with(claim_request(BATCH))).await;
     let settle = settled(&w, claimed.deliveries, Transition::Succeeded { result: None }).await;
     // One more command in a claim after half a second: it restarts the heartbeat timeout of the worker.
-    assert_within(&[enqueue, claim, settle], [5, 6, 11]);
+    assert_within(&[enqueue, claim, settle], [6, 7, 12]);
 }
 
 /// No worker takes the notification of the first tasks, so the next ones need none.
@@ -145,7 +145,7 @@ async fn tasks_without_a_worker() {
     // An entry in the same millisecond as the previous one also reads the clock.
     w.advance(Duration::from_millis(2));
     let (_, counts) = counted(&w, w.enqueue_all(batch(1, || task("counted")))).await;
-    assert!(counts.called <= 4, "{counts:?}");
+    assert!(counts.called <= 5, "{counts:?}");
 }
 
 /// Each key adds one read and one write when the task is created, and when it ends. An enqueue call also adds the names
@@ -153,7 +153,7 @@ async fn tasks_without_a_worker() {
 #[tokio::test]
 async fn one_task_with_two_keys() {
     let counts = round(1, || forgotten().key("k").unique("u"), Transition::Succeeded { result: None }).await;
-    assert_within(&counts, [10, 8, 11]);
+    assert_within(&counts, [11, 9, 12]);
 }
 
 #[tokio::test]
@@ -179,5 +179,5 @@ async fn a_claim_that_finds_nothing() {
     let w = settled_in().await;
     let (claimed, counts) = counted(&w, w.claim_with(claim_request(BATCH))).await;
     assert!(claimed.deliveries.is_empty());
-    assert!(counts.called <= 4, "{counts:?}");
+    assert!(counts.called <= 5, "{counts:?}");
 }

@@ -9,7 +9,8 @@ use dtq::types::{Delivery, Status};
 use dtq_tests::{LEASE, RETENTION, RedisServer, World, claim_request, task, worker};
 
 /// Keys that remain when a queue is empty. Those of producers and workers expire, or are removed by the next claim.
-const FIXED: [&str; 11] = [
+const FIXED: [&str; 12] = [
+    "format",
     "events",
     "counters",
     "priorities",

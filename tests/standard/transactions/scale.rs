@@ -48,7 +48,7 @@ async fn a_page_and_a_join_read_about_as_many_rows_as_they_return() -> anyhow::R
 
     let search = |filter: &str| {
         let request = format!(r#"{{"names": ["echo"], "newest_first": true, "limit": 20 {filter}}}"#);
-        format!("SELECT dtq.begin_call(1, 0, NULL, NULL); SELECT search_tasks(id, '{request}') FROM queues")
+        format!("{BEGIN_CALL}; SELECT search_tasks(id, '{request}') FROM queues")
     };
     for statement in [
         &search(""),
@@ -69,8 +69,12 @@ async fn a_page_and_a_join_read_about_as_many_rows_as_they_return() -> anyhow::R
     Ok(())
 }
 
+const BEGIN_CALL: &str = "SELECT dtq.begin_call(dtq.installed_version(), 0, NULL, NULL)";
+
 /// Applies the requests as a call would.
-const APPLY: &str = "SELECT dtq.begin_call(1, 0, NULL, NULL); SELECT apply_requests(queues) FROM queues";
+fn apply() -> String {
+    format!("{BEGIN_CALL}; SELECT apply_requests(queues) FROM queues")
+}
 
 #[tokio::test]
 async fn requests_read_neither_finished_tasks_nor_a_task_for_each_merged_call() -> anyhow::Result<()> {
@@ -82,12 +86,12 @@ async fn requests_read_neither_finished_tasks_nor_a_task_for_each_merged_call() 
     sql.run("VACUUM");
     echo::enqueue(0).group("7").await?;
     sql.run("SELECT dtq.cancel(task => 'echo', group_name => '7') FROM generate_series(1, 10)");
-    assert!((1..50).contains(&rows_read(&sql, APPLY)));
+    assert!((1..50).contains(&rows_read(&sql, &apply())));
 
     let ids = sql.run(
         "SELECT dtq.enqueue('sync', json_build_object('user', n % 2, 'version', n)) FROM generate_series(1, 500) AS n",
     );
-    assert!((1..50).contains(&rows_read(&sql, APPLY)));
+    assert!((1..50).contains(&rows_read(&sql, &apply())));
     assert_eq!(t.drain().await.results::<sync>(), [(1, 499), (0, 500)]);
     assert_eq!(sql.run(&format!("SELECT merged_into FROM dtq.task_records WHERE id = '{}'", ids[101])), ids[1..2]);
     Ok(())

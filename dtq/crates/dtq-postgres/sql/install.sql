@@ -1,7 +1,7 @@
 -- Creates, upgrades or repairs the tables and functions of dtq, in schema version @version@. It can run again at any
 -- time.
 --
--- This is one statement, so a tool that continues after an error neither creates nor grants anything.
+-- This is one statement, so a tool that continues after an error in it neither creates nor grants anything.
 DO $install$
 DECLARE
     _users text[] := ARRAY[@users@]::text[];
@@ -113,15 +113,27 @@ _lacks_functions := _installed = @version@ AND NOT '@routines@' <@ ARRAY(
 
 IF _installed < @version@ OR _lacks_tables OR _lacks_functions THEN
 
-_old_functions := ARRAY(SELECT oid FROM pg_proc WHERE pronamespace = _namespace);
 -- Functions are replaced in place, which locks no table and fails no running statement.
 CREATE OR REPLACE FUNCTION installed_version() RETURNS int RETURN @version@;
+IF _installed BETWEEN 1 AND @version@ - 1 THEN
+IF completed_steps() < @steps@ THEN
+    RAISE SQLSTATE 'DQ000' USING MESSAGE = 'an earlier step of the upgrade has failed; run the whole script again';
+END IF;
+@old_routines@
+END IF;
+
+_old_functions := ARRAY(SELECT oid FROM pg_proc WHERE pronamespace = _namespace);
 IF _lacks_tables THEN
     -- A dropped table takes the fields of its type with it.
     DROP TYPE IF EXISTS claim, step_end CASCADE;
 END IF;
+IF _installed = 0 OR _lacks_tables THEN
+@tables@
+CREATE OR REPLACE FUNCTION completed_steps() RETURNS int RETURN @steps@;
+GRANT EXECUTE ON FUNCTION completed_steps TO PUBLIC;
+END IF;
 
-@migrations@
+@markers@
 @functions@
 -- Default privileges may have let other roles add triggers, foreign keys or overloads, which can run code with the
 -- owner's rights. A new function that has those rights needs its own grant.

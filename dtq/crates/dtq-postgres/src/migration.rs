@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq_core::internal::boxed;
+use dtq_core::internal::{boxed, failpoint};
 use dtq_core::store::{
     ImportOutcome, ImportProgress, ImportSource, MigrationOutcome, Result, SchemaState, ServerSchema, StoreError,
 };
@@ -19,7 +19,7 @@ use crate::{PostgresStore, schema};
 /// How long one statement of a migration or an import may take. Some read a whole table.
 const TIMEOUT: Duration = Duration::from_secs(600);
 
-/// An upgrade that waits for a lock blocks the calls of all programs, so it is not repeated at once after a timeout.
+/// An upgrade that waits for a lock delays the calls of all programs, so it is not repeated at once after a timeout.
 const PAUSE_AFTER_REFUSAL: Duration = Duration::from_secs(15);
 
 impl ServerSchema for PostgresStore {
@@ -41,7 +41,7 @@ impl ServerSchema for PostgresStore {
     }
 
     fn script(&self, users: &[String]) -> String {
-        schema::script(&self.target, users)
+        schema::statements(&self.target, users).join("\n")
     }
 
     fn migrate(&self, users: &[String]) -> Result<MigrationOutcome> {
@@ -103,27 +103,34 @@ impl PostgresStore {
     }
 
     pub(crate) async fn install(&self, session: &Session, users: &[String]) -> Result<MigrationOutcome> {
-        // install.sql leaves its outcome in this setting, unless it had nothing to do.
-        let script =
-            format!("{PRELUDE}; {} SELECT pg_catalog.current_setting('dtq.migration', true)", self.script(users));
-        let reply =
-            match self.wait_long("migrate", boxed(async { Ok(session.client.simple_query(&script).await) })).await? {
-                Ok(reply) => reply,
-                Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
-                    return Err(self.unusable(format!(
-                    "this user may not create or upgrade dtq's tables ({}); run `store migrate --grant USER` as their \
-                     owner or that of the database, or add `--print` and give the SQL to your migration tool",
-                    errors::detail(&error)
-                )));
-                }
-                Err(error) => return Err(errors::convert(&error, "migrate", &self.location.address)),
+        let mut outcome = MigrationOutcome::UpToDate;
+        for statement in schema::statements(&self.target, users) {
+            // install.sql leaves its outcome in this setting, unless it had nothing to do.
+            let sql = format!("{PRELUDE}; {statement} SELECT pg_catalog.current_setting('dtq.migration', true)");
+            let reply = self.wait_long("migrate", boxed(async { Ok(session.client.simple_query(&sql).await) })).await?;
+            outcome = match first_value(&reply.map_err(|error| self.migration_error(&error))?) {
+                Some("created") => MigrationOutcome::Created,
+                Some("upgraded") => MigrationOutcome::Upgraded,
+                Some("repaired") => MigrationOutcome::Repaired,
+                _ => MigrationOutcome::UpToDate,
             };
-        Ok(match first_value(&reply) {
-            Some("created") => MigrationOutcome::Created,
-            Some("upgraded") => MigrationOutcome::Upgraded,
-            Some("repaired") => MigrationOutcome::Repaired,
-            _ => MigrationOutcome::UpToDate,
-        })
+            failpoint::reach("migrate", "applied");
+        }
+        if matches!(outcome, MigrationOutcome::Upgraded) {
+            tracing::info!(to = schema::VERSION, "the store was upgraded");
+        }
+        Ok(outcome)
+    }
+
+    fn migration_error(&self, error: &Error) -> StoreError {
+        if error.code() != Some(&SqlState::INSUFFICIENT_PRIVILEGE) {
+            return errors::convert(error, "migrate", &self.location.address);
+        }
+        self.unusable(format!(
+            "this user may not create or upgrade dtq's tables ({}); run `store migrate --grant USER` as their owner or \
+             that of the database, or add `--print` and give the SQL to your migration tool",
+            errors::detail(error)
+        ))
     }
 
     pub(crate) async fn wait_long<T>(

@@ -1,23 +1,26 @@
-//! Builds the script that creates the tables and the functions, by filling in the placeholders of `sql/install.sql`.
+//! Builds the script that creates or upgrades the tables and the functions, by filling in the placeholders of
+//! `sql/migrate.sql` and `sql/install.sql`.
 //!
-//! An upgrade replaces all functions in place, while calls and the application's statements run in them. So a running
-//! statement can call the next version's functions, and a release must follow these rules:
+//! An upgrade runs the [`STEPS`] that a store lacks, and then replaces all functions in place. So a change must follow
+//! these rules:
 //!
-//! - A function or a type gets a new name if its parameters, its fields or its duties to its callers change.
-//! - A migration drops an old name only once [`OLDEST_VERSION`] has passed the last version that used it.
+//! - The earlier functions must work after each step, at least those that the application calls with SQL.
+//! - A step either takes an exclusive lock or reads a whole table, because the application's queries wait for that
+//!   lock.
+//! - If earlier programs cannot use the result, the first step raises `oldest_version`.
+//! - Otherwise, their running calls can reach the new functions. So a function or a type gets a new name if its
+//!   parameters, its fields or its duties to its callers change.
 
 use crate::connection::url::Target;
 
-/// Increment this in each release that changes a table or a function.
-pub(crate) const VERSION: i32 = 1;
+/// The format of the store. Increment it with each change of a table, a function or a stored value.
+pub(crate) const VERSION: i32 = 2;
 
-/// The oldest version whose requests the functions still understand. Users may skip compatible releases, so only a
-/// breaking release may raise it, and no further than to the `VERSION` of the previous one: 0.3.x must accept 0.2.0.
-const OLDEST_VERSION: i32 = 1;
+/// The changes of the tables since format 1. Each is one transaction. A released one never changes.
+const STEPS: &[&str] =
+    &[include_str!("../sql/migrations/1_deadlines.sql"), include_str!("../sql/migrations/2_indexes.sql")];
 
-/// The changes of the tables in each version. A version that changes only functions has an empty string.
-const MIGRATIONS: [&str; VERSION as usize] =
-    [concat!(include_str!("../sql/migrations/0001_tables.sql"), "\n", include_str!("../sql/migrations/0001_view.sql"))];
+const TABLES: &str = concat!(include_str!("../sql/tables.sql"), "\n", include_str!("../sql/view.sql"));
 
 macro_rules! functions {
     ($($file:ident)*) => { concat!($(include_str!(concat!("../sql/functions/", stringify!($file), ".sql")), "\n"),*) };
@@ -53,40 +56,39 @@ pub(crate) fn marker(version: i32) -> String {
     format!("has_version_{version}")
 }
 
-/// Returns the script, which also grants `users` access to the store.
-pub(crate) fn script(target: &Target, users: &[String]) -> String {
-    let mut migrations = String::new();
-    for (number, sql) in (1..).zip(MIGRATIONS) {
-        // Both variables are declared in install.sql.
-        migrations += &format!("IF _installed < {number} OR _lacks_tables THEN\n{sql}END IF;\n");
-        migrations += &format!("CREATE OR REPLACE FUNCTION {}() RETURNS boolean RETURN true;\n\n", marker(number));
-    }
+/// Returns the statements of the script, each for a transaction of its own. The last one also grants `users` access to
+/// the store.
+pub(crate) fn statements(target: &Target, users: &[String]) -> Vec<String> {
+    let steps = (1..).zip(STEPS).map(|(number, sql): (u32, _)| {
+        include_str!("../sql/migrate.sql").replace("@step@", &number.to_string()).replace("@statements@", sql)
+    });
+    let markers = (1..=VERSION)
+        .map(|version| format!("CREATE OR REPLACE FUNCTION {}() RETURNS boolean RETURN true;\n", marker(version)));
     let functions = names_after(FUNCTIONS, &[" FUNCTION ", " AGGREGATE "]).map(str::to_owned);
     let set_configs = SETTINGS.map(|(name, value)| format!("pg_catalog.set_config('{name}', '{value}', true)"));
     let placeholders = [
-        ("@migrations@", migrations.as_str()),
+        ("@tables@", TABLES),
+        ("@old_routines@", include_str!("../sql/migrations/routines.sql")),
+        ("@markers@", &String::from_iter(markers)),
         ("@functions@", &repeatable(FUNCTIONS)),
         ("@settings@", &SETTINGS.map(|(name, value)| format!("SET {name} = {value}")).join("\n")),
         ("@set_configs@", &set_configs.join(",\n")),
         ("@shadowing@", include_str!("../sql/shadowing.sql")),
-        ("@relations@", &array(names_after(&migrations, &[" IF NOT EXISTS ", " VIEW "]).map(str::to_owned))),
+        ("@relations@", &array(names_after(TABLES, &[" IF NOT EXISTS ", " VIEW "]).map(str::to_owned))),
         ("@routines@", &array(functions.chain(entry_points()))),
         ("@version@", &VERSION.to_string()),
-        ("@oldest_version@", &OLDEST_VERSION.to_string()),
+        ("@steps@", &STEPS.len().to_string()),
         ("@schema@", &target.quoted_schema()),
         ("@name@", &target.options.schema),
         ("@users@", &Vec::from_iter(users.iter().map(|user| literal(user))).join(", ")),
     ];
-    let mut script = include_str!("../sql/install.sql").to_owned();
     // The order matters, because the inserted files contain the later placeholders.
-    for (name, text) in placeholders {
-        script = script.replace(name, text);
-    }
-    script
+    let fill = |template| placeholders.iter().fold(template, |sql: String, (name, text)| sql.replace(name, text));
+    steps.chain([include_str!("../sql/install.sql").to_owned()]).map(fill).collect()
 }
 
 pub(crate) fn tables() -> impl Iterator<Item = &'static str> {
-    MIGRATIONS.iter().flat_map(|sql| names_after(sql, &[" TABLE IF NOT EXISTS "]))
+    names_after(TABLES, &[" TABLE IF NOT EXISTS "])
 }
 
 /// Returns the names that follow one of these keywords in a `CREATE` statement.

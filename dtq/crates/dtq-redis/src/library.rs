@@ -31,6 +31,7 @@ macro_rules! modules {
 const MODULES: &[(&str, &str)] = modules![
     "trim_before",
     "queue",
+    "format",
     "protocol",
     "flags",
     "parse",
@@ -122,7 +123,7 @@ operations! {
         claim settle renew report begin_once end_once
         advance cancel_steps signal exchange due_kept_steps delete_kept_steps
         cancel requeue run_now change discard drop_signals prune pause set_limits index_queue
-        heartbeat deregister declare release_receipts identity
+        heartbeat deregister declare release_receipts identity migrate
         add_to_series try_lock_sampling set_session;
     Read:
         next_work may_start get read_reports find_by_key list history steps with_unreadable_signals prunable_bytes

@@ -349,9 +349,9 @@ impl Options {
         })
     }
 
-    /// Returns when the time to live ends. A merged call starts it again.
+    /// Returns when the time to live ends. A merged call starts it again, as a requeue did in format 1.
     pub(crate) fn expires_at(&self, enqueued_at: Timestamp) -> Option<Timestamp> {
-        let began = self.ttl_from.map_or(enqueued_at, Timestamp::from_millis);
+        let began = self.ttl_from.or(self.requeued.map(|(_, _, at)| at)).map_or(enqueued_at, Timestamp::from_millis);
         self.ttl.map(|ttl| began.plus(Duration::from_millis(ttl)))
     }
 

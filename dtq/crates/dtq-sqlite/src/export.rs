@@ -17,7 +17,7 @@ use crate::event_log;
 use crate::limit_format::read_rate;
 use crate::operations::pruning::hash_of_pruned;
 use crate::operations::task_keys::{Kind, MERGED, UNTIL_PERIOD_ENDS};
-use crate::schema::{self, RETIRED};
+use crate::schema::{self, VERSION};
 use crate::task_format::{
     CANCELLED, NO_WORKER, PARKED, RESUMED, SEQUENCE_BITS, SEQUENCE_MASK, TaskFlags, queue_name, status_code, status_of,
 };
@@ -32,20 +32,21 @@ const BATCH_BYTES: usize = 4 << 20;
 pub struct Export {
     name: String,
     conn: Connection,
+    was_imported: bool,
 }
 
 impl Export {
     /// Opens and locks a file.
     ///
     /// # Errors
-    /// Returns `Unusable` if it is missing, in use, or not a store of this version.
+    /// Returns `Unusable` if it is missing, in use, or has a format that cannot be migrated.
     pub fn open(file: &Path) -> Result<Self> {
         let name = file.to_string_lossy().into_owned();
         if !file.exists() {
             return Err(unusable(&name, "there is no such file".into()));
         }
         match lock(file) {
-            Ok(conn) => Ok(Self { name, conn }),
+            Ok((conn, version)) => Ok(Self { name, conn, was_imported: version < 0 }),
             Err(JobError::Sqlite(error)) if error.sqlite_error_code() == Some(ErrorCode::DatabaseBusy) => {
                 Err(unusable(
                     &name,
@@ -109,10 +110,9 @@ impl ImportSource for Export {
         for (_, sql) in queries() {
             rows += self.value::<i64>(&format!("SELECT count(*) FROM ({sql})"))?;
         }
-        let was_imported = self.checked(is_retired(&self.conn))?;
         Ok(SourceSummary {
             identity: self.value("SELECT id FROM identity")?,
-            imported_into: if was_imported { Some(self.value("SELECT target FROM imported")?) } else { None },
+            imported_into: if self.was_imported { Some(self.value("SELECT target FROM imported")?) } else { None },
             rows: rows.unsigned_abs(),
             last_number: self.value(
                 "SELECT coalesce(max(seq), 1) FROM (
@@ -133,23 +133,19 @@ impl ImportSource for Export {
 
     fn retire(&self, target: &str) -> Result<()> {
         self.checked(self.conn.execute("CREATE TABLE IF NOT EXISTS imported AS SELECT ?1 AS target", [target]))?;
-        self.checked(self.conn.execute_batch(&format!("PRAGMA user_version = {RETIRED}; COMMIT")))
+        self.checked(self.conn.execute_batch(&format!("PRAGMA user_version = -{VERSION}; COMMIT")))
     }
 }
 
-fn lock(file: &Path) -> JobResult<Connection> {
+/// Begins the transaction that only `retire` commits, and migrates the file in it. Returns its `user_version` too.
+fn lock(file: &Path) -> JobResult<(Connection, i64)> {
     let conn = Connection::open_with_flags(file, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
-    conn.busy_timeout(std::time::Duration::from_secs(2))?;
-    // With a write-ahead log, this fails while any other connection is open, even an idle one.
-    conn.execute_batch("PRAGMA locking_mode = EXCLUSIVE; BEGIN EXCLUSIVE")?;
-    if !is_retired(&conn)? && !schema::check(&conn)? {
+    schema::lock_out_others(&conn)?;
+    let Some(version) = schema::stored_version(&conn)? else {
         return Err(JobError::Unusable("the file is empty; if it is a copy, copy its `-wal` file too".into()));
-    }
-    Ok(conn)
-}
-
-fn is_retired(conn: &Connection) -> rusqlite::Result<bool> {
-    conn.pragma_query_value(None, "user_version", |row| Ok(row.get::<_, i64>(0)? == RETIRED))
+    };
+    schema::migrate(&conn, version.abs())?;
+    Ok((conn, version))
 }
 
 /// Returns each table with its query.

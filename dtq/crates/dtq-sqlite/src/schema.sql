@@ -1,5 +1,7 @@
 -- The tables of the SQLite store. All instants are milliseconds since the Unix epoch, by the store's clock.
 --
+-- A change needs a script in `migrations/`. That adds columns at the end, so no statement may depend on their order.
+--
 -- Columns that change during the life of a task keep their stored width: codes begin at 2, numbers start where SQLite
 -- needs six bytes, and instants are never NULL. A claim or a settle then overwrites the row in place and splits no
 -- page.
@@ -43,11 +45,17 @@ CREATE TABLE queue_states (
     groups_first  INTEGER NOT NULL DEFAULT 1023, -- a bit for each priority whose groups go first in the next claim:
                                                  -- selection.rs
     schedules_at  INTEGER,                    -- the earliest check_at of its schedules
-    retained      INTEGER NOT NULL DEFAULT 0, -- the size of the records that may be pruned, in bytes
+    retained_bytes INTEGER NOT NULL DEFAULT 0, -- the size of the records that may be pruned
     prune_from    INTEGER NOT NULL DEFAULT 0, -- none of these records has a lower key
     dead_letters  INTEGER NOT NULL DEFAULT 0, -- the current number, without discarded ones
-    suspects_from INTEGER NOT NULL DEFAULT 0  -- the key at which the search for a suspect continues, see suspects.rs
+    suspects_from INTEGER NOT NULL DEFAULT 0, -- the key at which the search for a suspect continues, see suspects.rs
+    retained      INTEGER NOT NULL DEFAULT 0  -- only for the trigger below
 ) STRICT;
+-- Programs of formats 15 and 16 check the version only when they open the file. They set this column whenever they
+-- change the status of a task, and later programs never do.
+CREATE TRIGGER refuse_old_programs BEFORE UPDATE OF retained ON queue_states BEGIN
+    SELECT RAISE(ABORT, 'a newer version of dtq has upgraded the file; upgrade this program');
+END;
 
 -- Where the limits in `queues` come from.
 CREATE TABLE queue_limits (
@@ -105,7 +113,7 @@ CREATE TABLE tasks (
     -- Manual actions after it had finished:
     requeues      INTEGER NOT NULL DEFAULT 0, -- number of requeues
     earlier       INTEGER NOT NULL DEFAULT 0, -- attempts before the latest requeue
-    requeued_at   INTEGER NOT NULL DEFAULT 0, -- time of the latest requeue, from which the time to live counts
+    requeued_at   INTEGER NOT NULL DEFAULT 0, -- time of the latest requeue
     discarded_at  INTEGER                     -- of a discarded dead letter
 ) STRICT;
 -- Serves ready tasks, delayed tasks, leases, retention and dead letters. Like every index, it ends with the row number.

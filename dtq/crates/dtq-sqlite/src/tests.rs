@@ -174,9 +174,9 @@ async fn files_that_cannot_be_used_are_told_apart() {
     assert!(text(foreign).contains("another program"));
     // A dropped store would still lock the file for a moment, and the next one would then fail only at its first call.
     let newer = rusqlite::Connection::open(scratch.file()).unwrap();
-    schema::create(&newer).unwrap();
+    schema::install(&newer).unwrap();
     newer.pragma_update(None, "user_version", 99).unwrap();
-    assert!(text(scratch.file()).contains("version 99"));
+    assert!(text(scratch.file()).contains("format 99"));
 }
 
 #[cfg(unix)]

@@ -56,6 +56,12 @@ pub struct LineAuthor {
 /// The content of a chunk: whether it begins with the task's first line, and the runs of lines with the same author.
 type Content<Author, Text> = (bool, Vec<(Option<Author>, Vec<Text>)>);
 
+/// In the oldest format of each store, a chunk has its lines without authors. Such chunks are not rewritten.
+fn parse_content(text: &str) -> serde_json::Result<Content<LineAuthor, String>> {
+    let without_authors = |(is_first, lines)| (is_first, vec![(None, lines)]);
+    serde_json::from_str(text).or_else(|_| serde_json::from_str(text).map(without_authors))
+}
+
 impl Report {
     /// Returns the content of the chunk for its lines, if it has any.
     pub fn chunk(&self) -> Option<String> {
@@ -134,7 +140,7 @@ impl LogChunk {
     pub fn lines(chunks: impl IntoIterator<Item = Self>) -> Vec<LogLine> {
         let mut lines = Vec::new();
         for Self { position: end, at, attempt, content } in chunks {
-            let (mut is_first, runs): Content<LineAuthor, String> = serde_json::from_str(&content).unwrap_or_default();
+            let (mut is_first, runs) = parse_content(&content).unwrap_or_default();
             let size = runs.iter().flat_map(|(_, texts)| texts).map(|text| LogLine::size_of(text)).sum();
             let (at, mut position) = (Timestamp::from_millis(at), end.saturating_sub(size));
             is_first |= position == 0;

@@ -33,6 +33,7 @@ impl StoreSettings {
     }
 
     /// Returns an error if the file or the tables of the store do not exist, so that a mistyped URL creates none.
+    /// A command that only looks must not shut out the programs that are running either, so it refuses that upgrade.
     pub(super) fn check_exists(&self) -> CliResult {
         let no_store = |place: &str, other_remedy: &str| {
             CliError::failure(format!(
@@ -41,9 +42,16 @@ impl StoreSettings {
                 self.url.source
             ))
         };
+        let outdated = || {
+            CliError::failure(
+                "the store is older than this program: use the version that your workers run, or upgrade it with \
+                 `store migrate`",
+            )
+        };
         let Some(client) = self.postgres_client()? else {
             return match connect::missing_file(&self.url.value) {
                 Some(file) => Err(no_store(&file.display().to_string(), "")),
+                None if connect::is_used_by_older_programs(&self.url.value) => Err(outdated()),
                 None => Ok(()),
             };
         };
@@ -51,10 +59,7 @@ impl StoreSettings {
             Some(Ok(SchemaState::Missing)) => {
                 Err(no_store(&client.store().location().address, ", or create its tables with `store migrate`"))
             }
-            Some(Ok(SchemaState::Outdated)) => Err(CliError::failure(
-                "the store is older than this program: use the version that your workers run, or upgrade it with \
-                 `store migrate`",
-            )),
+            Some(Ok(SchemaState::Outdated)) => Err(outdated()),
             // The command itself reports a database that cannot be used.
             _ => Ok(()),
         }

@@ -2,8 +2,11 @@
 -- it. The entry points are made from one template, at the end of this file. contracts.sql explains their settings and
 -- their error codes.
 
--- A program can use the store if its own schema version is between this one and `installed_version`.
-CREATE FUNCTION oldest_version() RETURNS int RETURN @oldest_version@;
+-- A program can use the store if its own schema version is between this one and `installed_version`. A migration
+-- raises it if earlier programs cannot use the result.
+IF to_regproc('oldest_version') IS NULL THEN
+CREATE FUNCTION oldest_version() RETURNS int RETURN @version@;
+END IF;
 
 -- Begins each transaction of a call. A procedure that commits cannot have SET clauses, so this makes those settings.
 CREATE FUNCTION begin_call(_version int, _time_limit_ms int, _test_time bigint, _locks int[]) RETURNS boolean

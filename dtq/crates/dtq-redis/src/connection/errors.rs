@@ -11,9 +11,11 @@ use super::address::Address;
 const IS_REPLICA: &str = "; this is a replica: point the URL at the primary, or wait for the failover to end";
 const OUT_OF_MEMORY: &str =
     "; it is out of memory: let workers drain the queues, run `queue prune` or `queue purge`, or raise maxmemory";
+/// For the error of `lua/format.lua`.
+pub(crate) const OLDER_FORMAT: &str = "; start a worker of this version, which upgrades the store";
 
 /// Temporary errors of a server, with their remedies. A remedy must be true for every cause of its error.
-const REFUSALS: [(&str, &str); 13] = [
+const REFUSALS: [(&str, &str); 14] = [
     ("LOADING", "; it is loading its data set from disk; wait for it to finish"),
     ("READONLY", IS_REPLICA),
     ("MISCONF", "; it cannot save to disk: free disk space there and check its log"),
@@ -26,12 +28,13 @@ const REFUSALS: [(&str, &str); 13] = [
     (UNCONFIRMED, "; check the replicas with INFO replication, or lower the replicas option in the URL"),
     ("NOREPLICAS", "; too few replicas are connected: start them, or lower min-replicas-to-write"),
     ("MASTERDOWN", "; this replica lost its primary: point the URL at the primary"),
+    ("DTQOLDER", OLDER_FORMAT),
     // The server states the cause: a failover, a deleted stream, or CLIENT UNBLOCK.
     ("UNBLOCKED", ""),
 ];
 
 /// Permanent errors of a server, with their remedies.
-const DENIALS: [(&str, &str); 7] = [
+const DENIALS: [(&str, &str); 8] = [
     ("WRONGPASS", CHECK_LOGIN),
     ("NOAUTH", NEEDS_PASSWORD),
     // The same error for a long command.
@@ -40,6 +43,7 @@ const DENIALS: [(&str, &str); 7] = [
     ("DENIED", "it has no password, so it accepts only local clients: set a password, or turn off protected mode"),
     ("MOVED", NODE_OF_CLUSTER),
     ("CROSSSLOT", NODE_OF_CLUSTER),
+    ("DTQNEWER", "a newer version of dtq has upgraded the store; upgrade this program"),
 ];
 
 const NEEDS_PASSWORD: &str = "it requires a password: write :password@ or user:password@ before the first host of the \

@@ -12,9 +12,10 @@ use tokio::time::Instant;
 
 use super::address::Host;
 use super::cluster::Cluster;
+use super::errors::OLDER_FORMAT;
 use super::server::{Connections, Settings};
 use super::url::{Servers, Url};
-use crate::library::Function;
+use crate::library::{Function, LIBRARY};
 use crate::options::RedisOptions;
 
 /// The connections to all servers of a store.
@@ -69,7 +70,7 @@ impl Router {
         self.only_server().is_none()
     }
 
-    /// Calls an operation of the library.
+    /// Calls an operation of the library, after migrating its keys if necessary.
     pub(crate) fn call<'a>(
         &'a self,
         operation: &'static str,
@@ -77,10 +78,37 @@ impl Router {
         call: &'a Cmd,
     ) -> BoxFuture<'a, Result<Value>> {
         boxed(async move {
-            // The words are FCALL, the name, the number of keys and the root.
-            self.send(operation, word(call, 3), |server| async move { server.call(operation, function, call).await })
-                .await
+            match self.call_once(operation, function, call).await {
+                Err(StoreError::Refused { remedy: OLDER_FORMAT, .. }) => {
+                    boxed(self.migrate(root_of(call))).await?;
+                    self.call_once(operation, function, call).await
+                }
+                reply => reply,
+            }
         })
+    }
+
+    async fn call_once(&self, operation: &'static str, function: &Function, call: &Cmd) -> Result<Value> {
+        self.send(operation, root_of(call), |server| async move { server.call(operation, function, call).await }).await
+    }
+
+    /// Upgrades the keys under `root`. The server keeps the progress, so any client continues after an interruption.
+    async fn migrate(&self, root: &[u8]) -> Result<()> {
+        let root = String::from_utf8_lossy(root);
+        let call = LIBRARY.migrate.call(&root);
+        loop {
+            match self.call_once("migrate", &LIBRARY.migrate, &call).await {
+                Ok(Value::Int(1)) => {}
+                Ok(_) => break,
+                // The caller's own operation has not been applied, whatever became of this batch.
+                Err(error) => {
+                    let detail = format!("the keys {root}* have an earlier format, and were not upgraded ({error})");
+                    return Err(StoreError::refused("migrate", self.url.address.to_string(), detail, OLDER_FORMAT));
+                }
+            }
+        }
+        tracing::info!(keys = %root, "the store was upgraded");
+        Ok(())
     }
 
     /// Runs a command whose first argument is its key.
@@ -163,6 +191,11 @@ impl Router {
     pub(crate) fn corrupt(&self, operation: &'static str, detail: impl Into<String>) -> StoreError {
         self.url.address.corrupt(operation, detail)
     }
+}
+
+/// The words of a call are FCALL, the name, the number of keys and the root.
+fn root_of(call: &Cmd) -> &[u8] {
+    word(call, 3)
 }
 
 fn word(command: &Cmd, position: usize) -> &[u8] {

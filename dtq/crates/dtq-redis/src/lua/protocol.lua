@@ -18,6 +18,7 @@
 -- of several tasks or schedules sets `q.task_id`, `q.task_name` (before the task has an id) or `q.schedule_name`, and
 -- resets it to false if more work follows. The client adds the name of the operation.
 
+local format = require('format')
 local queue = require('queue')
 
 local protocol = {}
@@ -57,9 +58,10 @@ local function subject(q)
   return ' (' .. table.concat(parts, ', ') .. ')'
 end
 
--- Returns the result of `run`, or an error reply with the subject of the call if it raises an error.
+-- Returns the result of `run`, or an error reply if the keys have another format. If `run` raises an error, the reply
+-- has the subject of the call.
 local function reply_or_error(q, run)
-  local is_ok, result = xpcall(run, to_message)
+  local is_ok, result = xpcall(function() return format.guard(q.root, run) end, to_message)
   if is_ok then return result end
   return { err = result .. subject(q) }
 end

@@ -151,7 +151,9 @@ end
 -- Returns the time after which a task must not start, or nil.
 function tasks.deadline(task)
   if not task.options.ttl or tasks.is_started_workflow(task) then return nil end
-  return task.options.ttl + (task.options.ttl_from or tasks.enqueued_at(task))
+  -- A requeue removes the time to live, but in format 1 it has started it again.
+  local requeued_at = task.options.requeued and task.options.requeued[3]
+  return task.options.ttl + (task.options.ttl_from or requeued_at or tasks.enqueued_at(task))
 end
 
 -- Returns whether the time to live of a task has ended. It does not apply to a reclaimed task, which had started.

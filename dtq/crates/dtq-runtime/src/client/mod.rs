@@ -316,7 +316,7 @@ impl Client {
         self.clone().into_scope(future)
     }
 
-    /// Creates or upgrades the tables of a Postgres store. The other stores need nothing.
+    /// Creates or upgrades the tables of a Postgres store. The other stores do that by themselves.
     ///
     /// Each call that reaches the store does this too, but `in_transaction` uses only your own connection. So call this
     /// where your program applies its migrations. Many processes can do so at once.

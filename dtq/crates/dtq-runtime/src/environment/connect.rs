@@ -121,11 +121,23 @@ pub fn is_postgres(url: &str) -> bool {
 }
 
 /// Returns the file of a SQLite URL if that file does not exist.
-pub fn missing_file(url: &str) -> Option<std::path::PathBuf> {
+pub fn missing_file(url: &str) -> Option<&Path> {
+    sqlite_file(url).filter(|file| !file.exists())
+}
+
+/// Returns true if connecting to a SQLite URL would migrate its file, and so shut out programs that are running.
+#[cfg_attr(not(feature = "sqlite"), allow(unused_variables, reason = "no file can be opened"))]
+pub fn is_used_by_older_programs(url: &str) -> bool {
+    #[cfg(feature = "sqlite")]
+    return sqlite_file(url).is_some_and(dtq_sqlite::is_used_by_older_programs);
+    #[cfg(not(feature = "sqlite"))]
+    false
+}
+
+fn sqlite_file(url: &str) -> Option<&Path> {
     let (scheme, rest) = url.split_once(':')?;
     let path = sqlite_path(rest, cfg!(windows)).ok()?;
-    let is_file = scheme.eq_ignore_ascii_case("sqlite") && path != ":memory:";
-    if is_file && !Path::new(path).exists() { Some(path.into()) } else { None }
+    (scheme.eq_ignore_ascii_case("sqlite") && path != ":memory:").then(|| Path::new(path))
 }
 
 /// Returns the path in a SQLite URL, given the text after `sqlite:`. The error says why there is none.

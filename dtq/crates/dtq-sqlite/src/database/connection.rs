@@ -7,6 +7,7 @@ use rusqlite::Params;
 use super::job::within_budget;
 use super::row::{FromColumn, Row};
 use crate::errors::{JobError, JobResult};
+use crate::schema;
 
 /// The file shrinks only if its free pages exceed both this number (4 MB) and a quarter of its size.
 const SPARE_PAGES: i64 = 1024;
@@ -111,6 +112,11 @@ impl Connection {
         self.changes_before.set(self.raw.total_changes());
         // IMMEDIATE, because a deferred transaction that reads and then writes fails if another process writes.
         self.execute("BEGIN IMMEDIATE", ())
+    }
+
+    /// Returns an error if a newer program has migrated the file. Each transaction begins with this.
+    pub(super) fn check_format(&self) -> JobResult<()> {
+        schema::check_current(self.query_one("PRAGMA user_version", (), |row| row.get(0))?)
     }
 
     /// Returns true if the transaction has changed a row.

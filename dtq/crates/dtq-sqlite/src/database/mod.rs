@@ -27,7 +27,6 @@ use writer::{Message, Writer, WriterHandle};
 
 use crate::errors::{JobResult, unusable};
 use crate::options::{SqliteOptions, Synchronous};
-use crate::schema;
 use crate::transaction::{Shared, View};
 
 const DURABILITY_WARNING: &str = "synchronous is NORMAL: a power loss or a crash of the machine can lose the most \
@@ -96,12 +95,10 @@ impl Database {
         }
     }
 
-    /// Returns the settings that endanger tasks, or an error if the database is unusable. It cannot detect network file
-    /// systems, whose locks may not work.
-    pub(crate) fn probe(&self, view: &View<'_>) -> JobResult<Vec<StoreWarning>> {
-        schema::check(&view.conn.raw)?;
+    /// Returns the settings that endanger tasks. It cannot detect network file systems, whose locks may not work.
+    pub(crate) fn warnings(&self) -> Vec<StoreWarning> {
         let is_risky = self.is_file() && self.synchronous == Synchronous::Normal;
-        Ok(if is_risky { vec![StoreWarning::new(DURABILITY_WARNING, DURABILITY_REMEDY)] } else { Vec::new() })
+        if is_risky { vec![StoreWarning::new(DURABILITY_WARNING, DURABILITY_REMEDY)] } else { Vec::new() }
     }
 
     /// Returns the version and the settings of SQLite.

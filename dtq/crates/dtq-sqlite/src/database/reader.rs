@@ -25,6 +25,7 @@ pub(super) fn start(opening: Opening, shared: Arc<Shared>) -> std::io::Result<Se
 
 fn run_on_snapshot(job: &mut Job, conn: &Connection, shared: &Shared) -> JobResult<()> {
     let snapshot = conn.raw.unchecked_transaction()?;
+    conn.check_format()?;
     job.run(&mut Txn::new(conn, shared.clock.now(), shared))?;
     Ok(snapshot.commit()?)
 }

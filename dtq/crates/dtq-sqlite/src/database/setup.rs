@@ -21,9 +21,11 @@ const LOG_LIMIT: i64 = 17 << 20;
 const CACHE_KIB: i64 = -32_768;
 /// The size of the statement cache; larger than the number of distinct statements.
 const STATEMENTS: usize = 384;
+/// How long a call waits while another process migrates the file.
+const MIGRATION_TIME: Duration = Duration::from_secs(600);
 
-/// Opens the connection that writes, and creates the file and its tables if they are missing. If the tables exist,
-/// opening does not wait for another process's write lock.
+/// Opens the connection that writes, and creates or migrates the file. If it has the current format, opening does not
+/// wait for another process's write lock.
 ///
 /// `limit` is the maximum wait for a lock while opening.
 pub(crate) fn writer(location: &Location, options: &SqliteOptions, limit: Duration) -> JobResult<Connection> {
@@ -52,21 +54,25 @@ pub(crate) fn writer(location: &Location, options: &SqliteOptions, limit: Durati
 
     // Checked first, so that a file of another program stays unchanged, including its journal mode. In one transaction,
     // because another process may be creating the tables.
-    let has_tables = {
+    let version = {
         let _snapshot = conn.unchecked_transaction()?;
-        schema::check(&conn)?
+        schema::stored_version(&conn)?
     };
+    version.map_or(Ok(()), schema::check_supported)?;
     if let Location::File(_) = location {
         use_log(&conn, limit)?;
     }
     conn.pragma_update(None, "synchronous", synchronous_pragma(options.synchronous))?;
-    if !has_tables {
-        schema::create(&conn)?;
+    if version != Some(schema::VERSION) {
+        if version.is_some() && !limit.is_zero() {
+            locks::wait_up_to(limit.max(MIGRATION_TIME));
+        }
+        schema::install(&conn)?;
     }
     Ok(Connection::new(conn))
 }
 
-/// Opens a connection that reads. Creates missing tables, because [`writer`] may still be waiting for a lock.
+/// Opens a connection that reads. It too creates or migrates the file, because [`writer`] may still wait for a lock.
 pub(crate) fn reader(location: &Location, options: &SqliteOptions, limit: Duration) -> JobResult<Connection> {
     let conn = writer(location, options, limit)?;
     conn.raw.pragma_update(None, "query_only", true)?;

@@ -194,6 +194,7 @@ impl Writer {
     }
 
     fn run_and_commit(&mut self, group: &mut Vec<Job>, arrivals: Option<&Receiver<Message>>) -> Result<(), Aborted> {
+        self.conn.check_format().map_err(Aborted::Whole)?;
         let mut txn = Txn::new(&self.conn, self.shared.clock.now(), &self.shared);
         run_group(&mut txn, group, arrivals).map_err(Aborted::Job)?;
         let changes = txn.finish().map_err(Aborted::Job)?;

@@ -94,8 +94,9 @@ impl Store for SqliteStore {
     }
 
     async fn probe(&self) -> Result<Vec<StoreWarning>> {
-        let database = Arc::clone(&self.database);
-        self.read("probe", move |view| database.probe(view)).await
+        // This fails if the file is unusable.
+        self.read("probe", |view| crate::schema::stored_version(&view.conn.raw)).await?;
+        Ok(self.database.warnings())
     }
 
     async fn describe(&self) -> Result<StoreInfo> {

@@ -1,5 +1,5 @@
-//! `prune`: deletes the records of finished tasks before their retention ends. `queue_states.retained` is their total
-//! size. A scan starts at the key `queue_states.prune_from`, because many records that may not be pruned can come
+//! `prune`: deletes the records of finished tasks before their retention ends. `queue_states.retained_bytes` is their
+//! total size. A scan starts at the key `queue_states.prune_from`, because many records that may not be pruned can come
 //! first.
 
 use std::time::Duration;

@@ -49,8 +49,8 @@ pub(crate) struct QueueState {
 /// The columns of a [`Queue`] and its [`QueueState`].
 macro_rules! queue_columns {
     () => {
-        "sequence, last_dead, events, resuming, by_name, groups_first, schedules_at, retained, prune_from, written_at,
-         tat, rate_used_at, rate_interval,
+        "sequence, last_dead, events, resuming, by_name, groups_first, schedules_at, retained_bytes, prune_from,
+         written_at, tat, rate_used_at, rate_interval,
          delayed, queued, running, retrying, waiting, succeeded, failed, dead_lettered, cancelled, expired,
          retries, dead_letters,
          suspects_from, restart_after, id, paused_at IS NOT NULL AS paused, max_depth, concurrency, rate, group_limits"
@@ -75,7 +75,7 @@ impl QueueState {
             by_name: row.get(col!("by_name"))?,
             groups_first: row.get(col!("groups_first"))?,
             schedules_at: row.get(col!("schedules_at"))?,
-            retained: row.get(col!("retained"))?,
+            retained: row.get(col!("retained_bytes"))?,
             prune_from: row.get(col!("prune_from"))?,
             written_at: Timestamp::from_millis(row.get(col!("written_at"))?),
             suspects_from: row.get(col!("suspects_from"))?,
@@ -110,7 +110,7 @@ impl QueueState {
             by_name: self.by_name,
             groups_first: self.groups_first,
             schedules_at: self.schedules_at,
-            retained: sql_int(self.retained),
+            retained_bytes: sql_int(self.retained),
             prune_from: self.prune_from,
             written_at: self.written_at.as_millis(),
             delayed: sql_int(counts.delayed),

@@ -18,7 +18,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Subcommand)]
 pub(in crate::cli) enum StoreCommand {
-    /// Create, upgrade or repair the tables of a Postgres store, or print their SQL
+    /// Create or upgrade the store; on Postgres, also repair its tables, or print their SQL
     Migrate {
         /// Print the SQL for your own migration tool, and do not connect
         #[arg(long)]
@@ -66,7 +66,11 @@ impl StoreCommand {
         match self {
             Self::Migrate { print: true, grant } => on_postgres(&store?, |schema, _| out.write(&schema.script(&grant))),
             Self::Migrate { print: false, grant } => {
-                on_postgres(&store?, |schema, address| migrate(schema, address, &grant, &mut out))
+                let store = store?;
+                if grant.is_empty() && store.postgres_client()?.is_none() {
+                    return migrate_without_schema(&store, &mut out);
+                }
+                on_postgres(&store, |schema, address| migrate(schema, address, &grant, &mut out))
             }
             Self::Import { file } => on_postgres(&store?, |schema, address| import(schema, address, &file, &mut out)),
             Self::OutboxSchema { database: DatabaseKind::Postgres } => out.write(Dialect::Postgres.schema()),
@@ -85,15 +89,28 @@ fn adopt_outbox(store: &StoreSettings, id: &str, confirmation: &Confirmation, ou
     store.check_exists()?;
     confirmation
         .ask("give the outbox to this store: the old store must never run again, and its waiting tasks stay lost")?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(CliError::failure)?;
-    if runtime.block_on(async { CliResult::Ok(store.client()?.store().identity(Some(id)).await?) })?.as_deref()
-        != Some(id)
-    {
+    if block_on(async { Ok(store.client()?.store().identity(Some(id)).await?) })?.as_deref() != Some(id) {
         return Err(CliError::failure(
             "nothing has changed, because this store already has an id: start a worker again, and follow its error",
         ));
     }
     out.line("this store now owns the outbox: start the workers")
+}
+
+/// SQLite migrates at the first call, and Redis at the first call for each queue.
+fn migrate_without_schema(store: &StoreSettings, out: &mut Output) -> CliResult {
+    block_on(async {
+        let client = store.client()?;
+        client.workers().await?;
+        for queue in client.queues().await? {
+            client.queue(queue).stats().await?;
+        }
+        out.line(&format!("the store at {} is up to date", client.store().location().address))
+    })
+}
+
+fn block_on<T>(command: impl Future<Output = CliResult<T>>) -> CliResult<T> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(CliError::failure)?.block_on(command)
 }
 
 /// Runs a command with the schema and the address of the store, which must be Postgres.

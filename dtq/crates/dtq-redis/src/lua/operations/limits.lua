@@ -52,14 +52,16 @@ local function of_task(q, name)
 end
 
 return protocol.operation(function(q)
+  -- Unlike the field of that name, the key `priorities` lists the priorities that have a stream.
+  local config_text, priorities = unpack(redis.call('MGET', q.root .. 'limits', q.root .. 'priorities'))
+  config.load(q, config_text)
   cooldowns.drop_ended(q)
   local all = config.read(q)
   local reply = {
     paused = all.paused, max_depth = all.max_depth, concurrency = all.concurrency, rate = all.rate, tasks = {},
   }
   reply.declared = all.queue_declared
-  -- Unlike the field of that name, the key `priorities` lists the priorities that have a stream.
-  reply.depth, reply.running = ready.depth(q, redis.call('GET', q.root .. 'priorities') or '')
+  reply.depth, reply.running = ready.depth(q, priorities or '')
   reply.held_group_count, reply.held_groups = order.held_groups(q, LISTED)
   for _, held in ipairs(reply.held_groups) do held.dead_letter = queue.full_id(q, held.dead_letter) end
   reply.paused_group_count = 0

@@ -54,9 +54,10 @@ local function has_cancelled_workflow(q, priorities)
 end
 
 return protocol.operation(function(q)
-  local priorities, next_due = unpack(redis.call('MGET', q.root .. 'priorities', q.root .. 'next'))
+  local config_text, priorities, next_due =
+    unpack(redis.call('MGET', q.root .. 'limits', q.root .. 'priorities', q.root .. 'next'))
   -- A paused queue runs only workflows whose cancellation was requested, so no other due time counts.
-  if config.read(q).paused then next_due = has_cancelled_workflow(q, priorities or '') and q.now end
+  if config.load(q, config_text).paused then next_due = has_cancelled_workflow(q, priorities or '') and q.now end
   local counts = due.count(q)
   counts.dead_letters = redis.call('XLEN', q.root .. 'dead')
   counts.queued, counts.running = ready.count(q, priorities or '')

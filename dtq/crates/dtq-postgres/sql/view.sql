@@ -1,5 +1,5 @@
 -- The stable view `task_records`, see docs/reference/sql.md. The application's own views may depend on it, so an
--- upgrade keeps it and its function, and a migration may only add columns.
+-- upgrade keeps it and its function, and may only add columns.
 
 -- Like `stored_secrets::redact`. Returns NULL for what `jsonb` cannot represent, such as U+0000, so that one task
 -- cannot fail a query.

@@ -1,6 +1,7 @@
 -- The tables. Columns that end in `_ms` are durations from a caller's policy, which can exceed the range of `interval`.
 --
--- A migration is part of install.sql, and must be repeatable, because that also restores a table that was dropped.
+-- This file is part of install.sql, and must be repeatable, because that also restores a table that was dropped. A
+-- change needs a step in `migrations/`. That adds columns at the end, so no statement may depend on their order.
 --
 -- Busy tables have `vacuum_truncate = off`, because truncating takes an exclusive lock. `toast_tuple_target` keeps rows
 -- of up to a page inline and uncompressed.

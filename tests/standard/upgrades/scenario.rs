@@ -1,4 +1,5 @@
-//! Steps that leave data in a store for later steps. Either version can run each step.
+//! Steps that leave data in a store for later steps. The store's clock stands still during a step, so
+//! ids and times repeat exactly.
 
 use std::time::Duration;
 
@@ -229,13 +230,4 @@ async fn read(w: &World) -> String {
     );
     let series = Client::with_store(store).queue(DEFAULT).series(SeriesSpan::Hour).await.unwrap();
     format!("{text} {rest:#?} {series:?}")
-}
-
-/// Returns the first line in which two texts differ.
-pub(super) fn compare(found: &str, expected: &str) -> Result<(), String> {
-    let lines = |text| str::lines(text).chain(["the end"]);
-    match lines(found).zip(lines(expected)).find(|(found, expected)| found != expected) {
-        Some((found, expected)) => Err(format!("found {}, expected {}", found.trim(), expected.trim())),
-        None => Ok(()),
-    }
 }

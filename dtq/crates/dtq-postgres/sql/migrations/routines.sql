@@ -1,0 +1,35 @@
+-- Changes the functions and types of earlier formats that cannot be replaced in place. This is part of install.sql,
+-- which creates the current ones right afterwards.
+
+-- Format 1, whose programs the first step has shut out.
+IF _installed = 1 AND oldest_version() > 1 THEN
+    ALTER TYPE action ADD ATTRIBUTE max_crashes bigint, ADD ATTRIBUTE ttl_ms bigint, ADD ATTRIBUTE retention_ms bigint,
+                      ADD ATTRIBUTE dead_letter boolean;
+    ALTER TYPE new_step ADD ATTRIBUTE deadline_ms bigint;
+    DROP TYPE IF EXISTS claim, candidate CASCADE;
+    DROP FUNCTION IF EXISTS
+        delete_details, has_history, is_first, leave_turns, log_size, new_due_time, note_free_permits, protects_steps,
+        prunable_size, restart_schedule, resume, suspend CASCADE;
+
+    -- The public function loses a parameter, and keeps its grants.
+    ALTER FUNCTION signal RENAME TO signal_of_format_1;
+    CREATE FUNCTION signal(
+        name text, value anycompatible DEFAULT 'null'::jsonb,
+        id text DEFAULT NULL, task text DEFAULT NULL, key text DEFAULT NULL
+    ) RETURNS void LANGUAGE sql AS '';
+    REVOKE ALL ON FUNCTION signal FROM PUBLIC;
+    FOR _statement IN
+        SELECT format('GRANT EXECUTE ON FUNCTION signal TO %s %s',
+                      CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END,
+                      CASE WHEN is_grantable THEN 'WITH GRANT OPTION' END)
+        FROM pg_proc, aclexplode(proacl) WHERE pg_proc.oid = 'signal_of_format_1'::regproc
+    LOOP
+        EXECUTE _statement;
+    END LOOP;
+    BEGIN
+        DROP FUNCTION signal_of_format_1;
+    EXCEPTION WHEN dependent_objects_still_exist THEN
+        -- A function or a view of the application keeps calling it.
+        NULL;
+    END;
+END IF;

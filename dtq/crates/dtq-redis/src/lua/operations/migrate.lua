@@ -1,0 +1,69 @@
+-- migrate.lua: does the next batch of upgrading a queue's keys, see ../format.lua. Any number of clients may call it.
+-- Reply    1 if batches are left
+--
+--   migration   hash, until the last batch: the `step`, and the `cursor` within it
+--
+-- Earlier programs keep writing meanwhile, and a workflow can enqueue a step in a queue that is not migrated yet. So a
+-- step must be repeatable, and must leave data that already has a later format as it is.
+
+local due = require('due')
+local format = require('format')
+local queue = require('queue')
+local tasks = require('tasks')
+
+-- The cursor before the first batch of a step, and after its last.
+local START = '0'
+
+-- In format 1, `due:urgent` had only the high priorities, and was sorted by time alone.
+local function sort_urgent(status)
+  return function(q, cursor)
+    local next_cursor, members = unpack(redis.call('ZSCAN', due.key(q, status), cursor, 'COUNT', queue.BATCH))
+    for id, time in pairs(queue.by_name(members)) do
+      local task = tasks.find_unfinished(q, id)
+      if task then due.update_urgent(q, task, tonumber(time)) end
+    end
+    return next_cursor
+  end
+end
+
+-- Format 1 had no `unfinished_sagas`.
+local function list_unfinished_sagas(q, cursor)
+  local sagas = q.root .. 'unfinished_sagas'
+  if cursor == START then redis.call('DEL', sagas) end
+  local entries = redis.call('XRANGE', q.root .. 'dead', '(' .. cursor, '+', 'COUNT', queue.BATCH)
+  for _, entry in ipairs(entries) do
+    local id, fields = unpack(entry)
+    local is_read, kind = pcall(function() return tasks.last_failure({ record = queue.decode(fields[4]) }) end)
+    -- This fails if a running program has added a later entry, and then the step begins again.
+    if is_read and kind == 'cleanup' and redis.pcall('XADD', sagas, id, unpack(fields)).err then return nil end
+  end
+  return #entries == queue.BATCH and entries[#entries][1] or START
+end
+
+-- Each step has the format that it leads to, and a function that returns the next cursor, or nil to begin again.
+local STEPS = {
+  { 2, sort_urgent('delayed') },
+  { 2, sort_urgent('retrying') },
+  { 2, list_unfinished_sagas },
+}
+
+return function(KEYS)
+  local q = queue.open(KEYS[1])
+  local state, version = format.read(q.root)
+  if state ~= 'older' then return 0 end
+
+  local key = q.root .. 'migration'
+  local progress = queue.read_hash(key)
+  local step = tonumber(progress.step) or 1
+  while STEPS[step] and STEPS[step][1] <= version do step = step + 1 end
+  if not STEPS[step] then
+    format.write(q.root)
+    redis.call('DEL', key)
+    return 0
+  end
+
+  local cursor = STEPS[step][2](q, progress.cursor or START)
+  queue.close(q)
+  redis.call('HSET', key, 'step', cursor == START and step + 1 or step, 'cursor', cursor or START)
+  return 1
+end

@@ -1,0 +1,200 @@
+//! Migrations that are interrupted, race each other, or must be refused.
+
+use dtq_tests::upgrades::{Backend, Kind, Site, recorded_commits, todays_program};
+use dtq_tests::{Program, SqlSession, drains, eventually, run, stdout_of};
+use rusqlite::Connection;
+
+use super::formats::{assert_derived_keys, migrate};
+use super::recordings::{assert_whole, finish};
+use super::{assert_same_lines, for_each_kind};
+
+/// The commit with the oldest formats, whose stores need every step.
+const OLDEST: &str = "c6760ccd";
+
+#[track_caller]
+fn assert_refused(site: &Site, command: &mut std::process::Command, words: &str) {
+    let before = site.dump();
+    let output = run(command);
+    assert!(output.code != Some(0) && output.err.contains(words), "{output:?}");
+    assert_same_lines(&site.dump(), &before, "the store has changed");
+}
+
+/// Runs `store migrate` up to a fail point, and kills it there. Returns false if it has ended instead.
+async fn is_killed_at(site: &Site, point: &str) -> bool {
+    let mut command = site.command(&todays_program(), None);
+    let program = Program::start(command.args(["store", "migrate"]).env("DTQ_FAIL_POINT", point));
+    let has_stopped = || !program.lines("dtq: fail point").is_empty();
+    eventually("the migration stops or ends", async || (has_stopped() || program.ended()).then_some(())).await;
+    let has_stopped = has_stopped();
+    assert!(has_stopped || program.exits().await.0 == Some(0));
+    program.kill();
+    has_stopped
+}
+
+async fn a_kill_at_any_step_loses_nothing(kind: Kind) {
+    let moments: &[&str] = if kind == Kind::Sqlite { &["uncommitted", "applied"] } else { &["applied"] };
+    let mut last_killed = None;
+    for moment in moments {
+        for step in 1.. {
+            let site = Site::recorded(kind, OLDEST);
+            if !is_killed_at(&site, &format!("migrate.{moment}:{step}")).await {
+                assert!(step > 1, "no migration has reached migrate.{moment}");
+                break;
+            }
+            assert_whole(&site, kind, OLDEST);
+            if let Backend::Redis(server) = &site.backend {
+                migrate(&site);
+                assert_derived_keys(server);
+            }
+            last_killed = Some(site);
+        }
+    }
+    finish(&last_killed.unwrap()).await;
+}
+
+async fn twenty_programs_can_start_at_once(kind: Kind) {
+    let site = Site::recorded(kind, OLDEST);
+    let start = |_| {
+        let mut command = site.command(&todays_program(), Some("describe"));
+        // The server has few connections, and the machine may be busy.
+        let options = if kind == Kind::Postgres { "?pool_size=2&response_timeout=60s" } else { "" };
+        Program::start(command.env("DTQ_URL", site.url() + options))
+    };
+    let programs = Vec::from_iter((0..20).map(start));
+    drains("programs", async || programs.iter().filter(|program| !program.ended()).count() as u64).await;
+    for program in &programs {
+        assert_eq!(program.exits().await.0, Some(0));
+    }
+    assert_whole(&site, kind, OLDEST);
+}
+
+async fn a_newer_format_is_refused_also_by_a_running_program(kind: Kind) {
+    let site = Site::recorded(kind, OLDEST);
+    let producer = Program::start(site.command(&todays_program(), Some("load")).env("FIRST", "0"));
+    eventually("a task is accepted", async || site.ledger().contains(&"accepted 0".into()).then_some(())).await;
+    match &site.backend {
+        Backend::Sqlite(file) => {
+            let file = Connection::open(file).unwrap();
+            file.busy_timeout(dtq_tests::TIMEOUT).unwrap();
+            file.pragma_update(None, "user_version", 999).unwrap();
+        }
+        Backend::Postgres(_) => drop(site.session().run(
+            "CREATE OR REPLACE FUNCTION dtq.installed_version() RETURNS int RETURN 999;
+             CREATE OR REPLACE FUNCTION dtq.oldest_version() RETURNS int RETURN 999",
+        )),
+        Backend::Redis(server) => {
+            for queue in ["default", "limited", "paused", "@fleet"] {
+                server.command::<()>(&["SET", &format!("dtq:{{{queue}}}:format"), "999 999"]);
+            }
+        }
+    }
+    assert_ne!(producer.exits().await.0, Some(0));
+    assert!(producer.log().contains("upgrade this program"));
+    if let Backend::Redis(server) = &site.backend {
+        // No key expires between two dumps.
+        let (seconds, _): (i64, i64) = server.command(&["TIME"]);
+        server.stop_clock(dtq::types::Timestamp::from_millis(seconds * 1000));
+    }
+    for arguments in [&["worker"][..], &["enqueue", "nightly"], &["list"]] {
+        assert_refused(&site, site.command(&todays_program(), None).args(arguments), "upgrade this program");
+    }
+}
+
+for_each_kind!(
+    a_kill_at_any_step_loses_nothing,
+    twenty_programs_can_start_at_once,
+    a_newer_format_is_refused_also_by_a_running_program
+);
+
+#[test]
+fn a_format_before_the_first_release_is_refused() {
+    for kind in [Kind::Sqlite, Kind::Postgres] {
+        let site = Site::recorded(kind, OLDEST);
+        match &site.backend {
+            Backend::Sqlite(file) => Connection::open(file).unwrap().pragma_update(None, "user_version", 14).unwrap(),
+            _ => drop(site.session().run("ALTER TABLE dtq.reports DROP log_end")),
+        }
+        for arguments in [&["worker"][..], &["store", "migrate"]] {
+            assert_refused(&site, site.command(&todays_program(), None).args(arguments), "the program that wrote it");
+        }
+    }
+}
+
+#[test]
+fn on_sqlite_only_a_deliberate_upgrade_shuts_out_a_running_program() {
+    for commit in recorded_commits() {
+        let site = Site::recorded(Kind::Sqlite, &commit);
+        let old_program = Connection::open(site.path("dtq.db")).unwrap();
+        let change_a_status = || old_program.execute("UPDATE queue_states SET retained = retained", ());
+        change_a_status().unwrap();
+        assert_refused(&site, site.command(&todays_program(), None).args(["tasks", "--check"]), "`store migrate`");
+        change_a_status().unwrap();
+
+        migrate(&site);
+        assert!(change_a_status().unwrap_err().to_string().contains("upgrade this program"));
+    }
+    // Nothing else has this one open.
+    let site = Site::recorded(Kind::Sqlite, OLDEST);
+    stdout_of(site.command(&todays_program(), None).arg("status"));
+}
+
+#[test]
+fn on_postgres_a_role_without_the_right_names_the_command() {
+    for commit in recorded_commits() {
+        let site = Site::recorded(Kind::Postgres, &commit);
+        let as_worker = || {
+            let mut command = site.command(&todays_program(), Some("describe"));
+            command.env("DTQ_URL", site.url().replace("app@", "worker@"));
+            command
+        };
+        assert_refused(&site, &mut as_worker(), "run `store migrate --grant USER`");
+
+        let script = stdout_of(site.command(&todays_program(), None).args(["store", "migrate", "--print"]));
+        for _ in 0..2 {
+            site.session().run(&script);
+        }
+        assert_same_lines(&stdout_of(&mut as_worker()), &Kind::Postgres.described_by(&commit), &commit);
+    }
+}
+
+#[test]
+fn on_postgres_the_grants_and_objects_of_the_application_stay() {
+    let site = Site::recorded(Kind::Postgres, OLDEST);
+    site.session().run(
+        "CREATE USER billing; CREATE USER stranger; GRANT USAGE ON SCHEMA dtq TO billing, stranger;
+         GRANT EXECUTE ON FUNCTION dtq.signal TO billing; CREATE TABLE dtq.own AS SELECT 1 AS number;
+         CREATE VIEW names AS SELECT task FROM dtq.task_records;
+         CREATE FUNCTION greet() RETURNS void
+             RETURN dtq.signal('go', '\"hello\"'::text, task => 'listens', key => 'late')",
+    );
+    migrate(&site);
+    site.session().run("SELECT greet(); TABLE names; TABLE dtq.own");
+    let signal = |user: &str| {
+        let session = SqlSession::open(&site.url().replace("app@", &format!("{user}@")));
+        session.try_run("SELECT dtq.signal('go', '\"hello\"'::text, task => 'listens', key => 'lonely')")
+    };
+    signal("billing").unwrap();
+    assert!(format!("{:?}", signal("stranger")).contains("permission denied"));
+}
+
+#[tokio::test]
+async fn on_postgres_the_application_does_not_queue_up_behind_a_migration() {
+    let site = Site::recorded(Kind::Postgres, OLDEST);
+    let (report, application) = (site.session(), site.session());
+    report.run("BEGIN; SELECT count(*) FROM dtq.task_records");
+    let migration = Program::start(site.command(&todays_program(), None).args(["store", "migrate"]));
+    // The migration tries for longer than this.
+    application.run("SET lock_timeout = '2s'");
+    while !migration.ended() {
+        application.run("SELECT count(*) FROM dtq.task_records; SELECT dtq.enqueue('nightly')");
+    }
+    assert!(migration.log().contains("the upgrade waits for a transaction or a dump"), "{}", migration.log());
+    assert_eq!(application.run("SELECT dtq.oldest_version()"), ["1"]);
+
+    report.run("COMMIT");
+    assert!(is_killed_at(&site, "migrate.applied").await);
+    // No later step waits for the application, and its SQL works between the steps.
+    application.run("BEGIN; SELECT count(*) FROM dtq.task_records; SELECT dtq.enqueue('nightly')");
+    migrate(&site);
+    application.run("SELECT dtq.enqueue('nightly'); COMMIT");
+}
