@@ -47,6 +47,9 @@ jobs:
       options: --init --shm-size 2g
     steps:
       - uses: actions/checkout@v5
+        with:
+          # The tests of upgrades build released commits.
+          fetch-depth: 0
       - run: rustup component add clippy
       - uses: Swatinem/rust-cache@v2
       - uses: mamba-org/setup-micromamba@v2

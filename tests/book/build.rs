@@ -14,7 +14,9 @@ const TEST_FENCE: &str = "```rust,test_harness\n";
 
 fn main() -> Result<(), Box<dyn Error>> {
     let out = PathBuf::from(env::var("OUT_DIR")?);
-    let root = Path::new("../..");
+    // The extended tier sets this to the pages of the last release.
+    println!("cargo::rerun-if-env-changed=DTQ_TEST_BOOK");
+    let root = Path::new(&env::var("DTQ_TEST_BOOK").unwrap_or("../..".into())).to_owned();
     let (mut pages, mut tests) = (String::new(), String::new());
     for source in ["README.md", "docs"].map(|name| root.join(name)) {
         println!("cargo::rerun-if-changed={}", source.display());
@@ -23,7 +25,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             if path.extension().is_none_or(|extension| extension != "md") {
                 continue;
             }
-            let name = module_name(path.strip_prefix(root)?);
+            let name = module_name(path.strip_prefix(&root)?);
             let text = fs::read_to_string(&path)?;
 
             let copy = out.join(format!("{name}.md"));

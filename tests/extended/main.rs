@@ -14,3 +14,4 @@ mod packaging;
 mod python_producer;
 mod schemathesis;
 mod topologies;
+mod upgrades;

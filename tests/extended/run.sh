@@ -6,7 +6,7 @@ source tests/common.sh
 export DTQ_TEST_SIZE=full
 
 PARTS=(lints docs api features packaging tools costs bounds full-sizes models fuzz simulator swarm topologies postgres
-    postgres-outbox postgres-servers pgbouncer servers oldest-rust oldest-dependencies windows)
+    postgres-outbox postgres-servers pgbouncer servers upgrades released-examples oldest-rust oldest-dependencies windows)
 # The programs of the basic tier that run on each store.
 BASIC=conformance,runtime,workflows
 installed="$PWD/target/test-tools"
@@ -100,7 +100,7 @@ tools() {
     cargo build-programs --locked
     # Each browser has several processes, so fewer tests run at once.
     RUST_TEST_THREADS=5 run_tests extended \
-        --skip=packaging:: --skip=instructions:: --skip=topologies:: --skip=outbox:: --skip=many_
+        --skip=packaging:: --skip=instructions:: --skip=topologies:: --skip=outbox:: --skip=many_ --skip=upgrades::
 }
 
 costs() {
@@ -219,7 +219,7 @@ postgres-servers() (
     for version in 14 18; do
         step "Postgres $version"
         DTQ_TEST_POSTGRES="$installed/postgres-$version/bin" postgres_contract
-        DTQ_TEST_POSTGRES="$installed/postgres-$version/bin" run_tests standard postgres_
+        DTQ_TEST_POSTGRES="$installed/postgres-$version/bin" run_tests standard postgres_ on_postgres
         DTQ_TEST_POSTGRES="$installed/postgres-$version/bin" run_tests transactions
     done
 )
@@ -255,8 +255,28 @@ servers() {
     on_server "$valkey" standard "${commands[@]}"
     on_server "$newest" conformance,workflows "${only_redis[@]}" --skip=sqlite_file::
     on_server "$newest" runtime "${CLIENT_MODULES[@]}" ::redis_only:: "${only_redis[@]}"
-    on_server "$newest" standard "${commands[@]}" redis_store:: outage:: previous_version:: follows_the_model --skip=sqlite --skip=postgres
+    on_server "$newest" standard "${commands[@]}" redis_store:: outage:: upgrades:: follows_the_model --skip=sqlite --skip=postgres
 }
+
+upgrades() {
+    step "programs of released commits beside today's, while each store is migrated"
+    need_postgres
+    run_tests extended upgrades::
+}
+
+# The commit whose examples must still work.
+LAST_RELEASE=c88ee72d
+
+released-examples() (
+    export DTQ_TEST_BOOK="$PWD/target/released-book"
+    step "the examples in the README and the book of $LAST_RELEASE"
+    rm -rf "$DTQ_TEST_BOOK"
+    mkdir -p "$DTQ_TEST_BOOK"
+    git archive "$LAST_RELEASE" README.md docs | tar -xm -C "$DTQ_TEST_BOOK"
+    find "$DTQ_TEST_BOOK" -name '*.md' -exec sed -i.released -E -f tests/extended/upgrades/changelog_steps.sed {} +
+    run_tests book
+    failures_last cargo test-standard --locked --quiet --doc -- /out/
+)
 
 oldest-rust() (
     export PATH="$installed/oldest-rust/bin:$PATH" CARGO_TARGET_DIR="$PWD/target/oldest-rust"
