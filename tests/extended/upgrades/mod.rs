@@ -81,6 +81,17 @@ async fn old_programs_under_load_keep_working_or_are_refused_as_the_changelog_sa
     }
 }
 
+/// c88ee72d took a store of format 1 for a damaged one of its own, and added its functions.
+#[test]
+fn postgres_is_upgraded_after_a_repair_by_the_wrong_release() {
+    let site = Site::recorded(Kind::Postgres, "c6760ccd");
+    let (_, wrong) = RELEASES.iter().find(|(commit, _)| commit == "c88ee72d").unwrap();
+    assert!(stdout_of(site.command(wrong, None).args(["store", "migrate"])).contains("repaired"));
+    assert_eq!(site.run(&todays_program(), "describe"), Kind::Postgres.described_by("c6760ccd"));
+    site.run(&todays_program(), "release");
+    site.session().run("SELECT dtq.signal('go', '\"hello\"'::text, task => 'listens', key => 'lonely')");
+}
+
 /// Returns a store on disk with half a million finished tasks, and as many delayed ones.
 async fn with_a_million_tasks(kind: Kind, old: &Path) -> Site {
     let folder = tempfile::TempDir::new().unwrap();
@@ -98,7 +109,7 @@ async fn with_a_million_tasks(kind: Kind, old: &Path) -> Site {
 
 /// Prints the figures of docs/operations/upgrades.md.
 #[tokio::test]
-#[ignore = "a measurement, which takes a quarter of an hour"]
+#[ignore = "a measurement, which takes ten minutes"]
 async fn measure_migrations_of_a_million_tasks() {
     for (commit, old) in &*RELEASES {
         for kind in Kind::ALL {
@@ -115,7 +126,7 @@ async fn measure_migrations_of_a_million_tasks() {
             query_of_the_application();
 
             let (began, mut longest) = (Instant::now(), Duration::ZERO);
-            let migration = Program::start(site.command(&todays_program(), None).args(["store", "migrate"]));
+            let migration = Program::start(site.command(&todays_program(), None).args(["enqueue", "nightly"]));
             while !migration.ended() {
                 let asked = Instant::now();
                 query_of_the_application();

@@ -114,7 +114,9 @@ async fn on_redis(parts: usize) {
         let stats: String = w.server().command(&["INFO", "commandstats"]);
         let commands: u64 = between(&stats, ":calls=", ",").map(|calls| calls.parse::<u64>().unwrap()).sum();
         println!("Redis {path}: {time:.0?}, {:.0?} of the server, {commands} commands", server_time() - before);
-        assert!(commands < 300 * 45 && !stats.contains("cmdstat_scan"), "{path}: {stats}");
+        // Each call of the library also reads the format of its queue.
+        let calls: u64 = between(&stats, "cmdstat_fcall:calls=", ",").map(|calls| calls.parse::<u64>().unwrap()).sum();
+        assert!(commands - calls < 300 * 43 && !stats.contains("cmdstat_scan"), "{path}: {stats}");
     }
     large_payloads_are_downloads(w, &large).await;
     all_dead_letters_are_requeued_once(w, parts).await;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use dtq_core::internal::canonical::payload_hash;
-use dtq_tests::upgrades::redis_commands;
+use dtq_tests::upgrades::{Kind, redis_commands};
 use dtq_tests::{PostgresServer, World, workspace_dir};
 use rusqlite::Connection;
 use serde_json::Value;
@@ -24,7 +24,7 @@ fn bare(sql: &str) -> String {
     Vec::from_iter(sql.lines().flat_map(|line| line.split("--").next().unwrap().split_whitespace())).join(" ")
 }
 
-pub(super) fn checksum(text: &str) -> String {
+fn checksum(text: &str) -> String {
     format!("{:016x}", payload_hash(text.as_bytes()))
 }
 
@@ -68,18 +68,12 @@ pub(super) fn postgres_objects(server: &PostgresServer) -> Vec<(String, String)>
     objects.collect()
 }
 
-/// Each version of Postgres prints functions in its own way, so checksums of their files stand for them.
 pub(super) fn postgres_schema(server: &PostgresServer, version: &str) -> String {
     let mut text = format!("format {version}\n\n");
     for (kind, sql) in postgres_objects(server) {
         if ["TYPE", "TABLE", "CONSTRAINT", "INDEX", "TRIGGER"].contains(&kind.as_str()) {
             text += &(sql + "\n");
         }
-    }
-    for (name, sql) in
-        ["tables.sql", "view.sql", "functions"].iter().flat_map(|name| sources(&format!("dtq-postgres/sql/{name}")))
-    {
-        text += &format!("{name} {}\n", checksum(&bare(&sql)));
     }
     text
 }
@@ -149,28 +143,80 @@ fn form(text: &str) -> String {
 
 /// Returns the definitions of the types that all stores keep as JSON: the entries of a history, and a few others.
 pub(super) fn shared_types() -> String {
-    const IN_CORE: [&str; 5] = ["HistoryEntry", "StepEnd", "FailureStage", "LineAuthor", "StoredProgress"];
+    const IN_CORE: [&str; 9] = [
+        "HistoryEntry",
+        "StepEnd",
+        "FailureStage",
+        "LineAuthor",
+        "StoredProgress",
+        "Policy",
+        "OwnOptions",
+        "FailureHandler",
+        "StoredTask",
+    ];
+    let mut types = serde_types("dtq-runtime/src/workflow", |_, _| true);
+    for folder in ["dtq-core/src", "dtq-runtime/src/outbox"] {
+        types.extend(serde_types(folder, |file, name| file.ends_with("_text.rs") || IN_CORE.contains(&name)));
+    }
+    for wanted in IN_CORE.iter().chain(&["Entry"]) {
+        assert!(types.iter().any(|(name, _)| name == wanted), "{wanted} is missing");
+    }
+    types.into_iter().map(|(_, definition)| definition).collect()
+}
+
+/// Returns the types that derive `Deserialize`, each with its name. `is_stored` gets the names of a file and a type.
+fn serde_types(folder: &str, is_stored: impl Fn(&str, &str) -> bool) -> BTreeSet<(String, String)> {
     let mut types = BTreeSet::new();
-    for (folder, has_only_stored_types) in [("dtq-runtime/src/workflow", true), ("dtq-core/src/store", false)] {
-        for (file, code) in sources(folder) {
-            for item in code.split("\n#[derive(").skip(1) {
-                let (derives, rest) = item.split_once('\n').unwrap();
-                let lines = rest.split("\n}").next().unwrap().lines();
-                let lines = lines.filter(|line| !line.is_empty() && !line.trim().starts_with("//"));
-                let definition = Vec::from_iter(lines.map(without_visibility)).join("\n") + "\n}\n";
-                let name = definition
-                    .split(['{', '<', '('])
-                    .find_map(|part| part.split_once("struct ").or(part.split_once("enum ")));
-                let name = name.unwrap().1.trim().to_owned();
-                let is_stored = has_only_stored_types || file.ends_with("_text.rs") || IN_CORE.contains(&name.as_str());
-                if derives.contains("Deserialize") && is_stored {
-                    types.insert((name, definition));
-                }
+    for (file, code) in sources(folder) {
+        let lines = Vec::from_iter(code.lines().map(without_visibility));
+        for (index, line) in lines.iter().enumerate() {
+            let Some(("struct" | "enum", rest)) = line.trim().split_once(' ') else { continue };
+            let name = rest.split([' ', '<', '(', ';']).next().unwrap();
+            let attributes = Vec::from_iter(lines[..index].iter().rev().take_while(|line| !line.is_empty()));
+            if is_stored(&file, name) && attributes.iter().any(|line| line.contains("Deserialize")) {
+                let end = line.replace(line.trim(), "}");
+                let serde = attributes.into_iter().filter(|line| line.trim().starts_with("#[serde"));
+                let own = serde.chain(lines[index..].iter().take_while(|line| **line != end));
+                let definition = own.fold(String::new(), |text, own| text + own.trim() + "\n");
+                types.insert((name.to_owned(), without_comments(&definition) + "}\n"));
             }
         }
     }
-    assert!(IN_CORE.iter().chain(&["Entry"]).all(|wanted| types.iter().any(|(name, _)| name == wanted)));
-    types.into_iter().map(|(_, definition)| definition).collect()
+    types
+}
+
+/// Returns the block of Rust or Lua that follows a text in a file, up to the first unindented brace.
+fn block(file: &str, start: &str) -> String {
+    let (_, code) = sources(file).remove(0);
+    without_comments(code[code.find(start).expect(start)..].split("\n}").next().unwrap()) + "}\n"
+}
+
+/// Returns what a store's source says about its format, beyond the data: codes, rare fields, and its migrations.
+pub(super) fn from_sources(kind: Kind) -> String {
+    let checksums =
+        |folder: &str| sources(folder).into_iter().map(|(name, sql)| format!("{name} {}\n", checksum(&bare(&sql))));
+    let own: String = match kind {
+        Kind::Sqlite => {
+            let codes =
+                ["struct TaskFlags", "fn status_code"].map(|start| block("dtq-sqlite/src/task_format.rs", start));
+            codes.into_iter().chain(checksums("dtq-sqlite/src/migrations")).collect()
+        }
+        // Each version of Postgres prints functions in its own way, so checksums stand for them.
+        Kind::Postgres => ["tables.sql", "view.sql", "functions", "migrations"]
+            .map(|name| format!("dtq-postgres/sql/{name}"))
+            .iter()
+            .flat_map(|path| checksums(path))
+            .collect(),
+        Kind::Redis => ["local OPTIONS", "local RECORD", "local SCHEDULE"]
+            .map(|start| block("dtq-redis/src/lua/parse.lua", start))
+            .concat(),
+    };
+    format!("{own}shared-types.txt {}\n", checksum(&shared_types()))
+}
+
+fn without_comments(code: &str) -> String {
+    let is_code = |line: &&str| !line.is_empty() && !["//", "--"].iter().any(|mark| line.trim().starts_with(mark));
+    code.lines().filter(is_code).map(|line| without_visibility(line) + "\n").collect()
 }
 
 fn without_visibility(line: &str) -> String {

@@ -6,7 +6,7 @@ use std::fs;
 use dtq_tests::upgrades::{Backend, Kind, Site, recorded_commits, todays_program};
 use dtq_tests::{RedisServer, stdout_of, workspace_dir};
 
-use super::descriptions::{checksum, postgres_objects, postgres_schema, redis_keys, shared_types, sqlite_schema};
+use super::descriptions::{from_sources, postgres_objects, postgres_schema, redis_keys, shared_types, sqlite_schema};
 use super::{assert_same_lines, for_each_kind};
 
 const UPDATE: &str = "UPDATE_EXPECT=1 cargo test-standard --test standard upgrades::formats";
@@ -46,7 +46,7 @@ async fn a_format_changes_only_with_its_version(kind: Kind) {
         }
         Backend::Redis(_) => ("redis.txt", redis_keys().await),
     };
-    let description = format!("{description}\nshared-types.txt {}\n", checksum(&shared_types()));
+    let description = format!("{description}\n{}", from_sources(kind));
     let version = |text: &str| text.lines().next().map(|line| line["format ".len()..].parse::<u32>().unwrap());
     let has_new_version = |committed: &str| version(&description) > version(committed);
     expect(name, &description, has_new_version, "give the format a new version and a migration; then ");

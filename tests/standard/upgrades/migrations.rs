@@ -158,6 +158,18 @@ fn on_postgres_a_role_without_the_right_names_the_command() {
 }
 
 #[test]
+fn on_postgres_a_refused_command_changes_nothing_and_new_objects_belong_to_the_owner() {
+    let site = Site::recorded(Kind::Postgres, OLDEST);
+    let mut command = site.command(&todays_program(), None);
+    assert_refused(&site, command.args(["store", "migrate", "--grant", "typo"]), "the role typo does not exist");
+
+    site.session().run("CREATE USER deployer IN ROLE app");
+    let mut command = site.command(&todays_program(), None);
+    stdout_of(command.args(["store", "migrate"]).env("DTQ_URL", site.url().replace("app@", "deployer@")));
+    assert!(!site.dump().contains("deployer"));
+}
+
+#[test]
 fn on_postgres_the_grants_and_objects_of_the_application_stay() {
     let site = Site::recorded(Kind::Postgres, OLDEST);
     site.session().run(

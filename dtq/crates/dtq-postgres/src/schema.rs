@@ -1,5 +1,5 @@
 //! Builds the script that creates or upgrades the tables and the functions, by filling in the placeholders of
-//! `sql/migrate.sql` and `sql/install.sql`.
+//! `sql/statement.sql`. The body of each statement is `sql/migrate.sql`, and that of the last one `sql/install.sql`.
 //!
 //! An upgrade runs the [`STEPS`] that a store lacks, and then replaces all functions in place. So a change must follow
 //! these rules:
@@ -59,8 +59,14 @@ pub(crate) fn marker(version: i32) -> String {
 /// Returns the statements of the script, each for a transaction of its own. The last one also grants `users` access to
 /// the store.
 pub(crate) fn statements(target: &Target, users: &[String]) -> Vec<String> {
+    let statement = |body: &str, creates_store: bool| {
+        include_str!("../sql/statement.sql")
+            .replace("@creates_store@", &creates_store.to_string())
+            .replace("@body@", body)
+    };
     let steps = (1..).zip(STEPS).map(|(number, sql): (u32, _)| {
-        include_str!("../sql/migrate.sql").replace("@step@", &number.to_string()).replace("@statements@", sql)
+        let body = include_str!("../sql/migrate.sql").replace("@step@", &number.to_string());
+        statement(&body.replace("@statements@", sql), false)
     });
     let markers = (1..=VERSION)
         .map(|version| format!("CREATE OR REPLACE FUNCTION {}() RETURNS boolean RETURN true;\n", marker(version)));
@@ -84,7 +90,7 @@ pub(crate) fn statements(target: &Target, users: &[String]) -> Vec<String> {
     ];
     // The order matters, because the inserted files contain the later placeholders.
     let fill = |template| placeholders.iter().fold(template, |sql: String, (name, text)| sql.replace(name, text));
-    steps.chain([include_str!("../sql/install.sql").to_owned()]).map(fill).collect()
+    steps.chain([statement(include_str!("../sql/install.sql"), true)]).map(fill).collect()
 }
 
 pub(crate) fn tables() -> impl Iterator<Item = &'static str> {

@@ -7,16 +7,22 @@ IF _installed = 1 AND oldest_version() > 1 THEN
                       ADD ATTRIBUTE dead_letter boolean;
     ALTER TYPE new_step ADD ATTRIBUTE deadline_ms bigint;
     DROP TYPE IF EXISTS claim, candidate CASCADE;
-    DROP FUNCTION IF EXISTS
-        delete_details, has_history, is_first, leave_turns, log_size, new_due_time, note_free_permits, protects_steps,
-        prunable_size, restart_schedule, resume, suspend CASCADE;
+    -- The `store migrate` of a program of format 2 may have added its own functions beside those with the same names.
+    FOREACH _statement IN ARRAY ARRAY(
+        SELECT format('DROP FUNCTION IF EXISTS %s CASCADE', oid::regprocedure) FROM pg_proc
+        WHERE pronamespace = _namespace AND proname = ANY (
+            '{delete_details, has_history, is_first, leave_turns, log_size, new_due_time, note_free_permits,
+              protects_steps, prunable_size, restart_schedule, resume, suspend}'))
+    LOOP
+        EXECUTE _statement;
+    END LOOP;
 
     -- The public function loses a parameter, and keeps its grants.
-    ALTER FUNCTION signal RENAME TO signal_of_format_1;
-    CREATE FUNCTION signal(
+    ALTER FUNCTION signal(text, anycompatible, text, text, text, text) RENAME TO signal_of_format_1;
+    CREATE OR REPLACE FUNCTION signal(
         name text, value anycompatible DEFAULT 'null'::jsonb,
         id text DEFAULT NULL, task text DEFAULT NULL, key text DEFAULT NULL
-    ) RETURNS void LANGUAGE sql AS '';
+    ) RETURNS void LANGUAGE plpgsql AS 'BEGIN END';
     REVOKE ALL ON FUNCTION signal FROM PUBLIC;
     FOR _statement IN
         SELECT format('GRANT EXECUTE ON FUNCTION signal TO %s %s',

@@ -19,23 +19,31 @@ local function sort_urgent(status)
   return function(q, cursor)
     local next_cursor, members = unpack(redis.call('ZSCAN', due.key(q, status), cursor, 'COUNT', queue.BATCH))
     for id, time in pairs(queue.by_name(members)) do
-      local task = tasks.find_unfinished(q, id)
-      if task then due.update_urgent(q, task, tonumber(time)) end
+      -- Decoding every record would take most of the time. The id has the priority, unless that was changed.
+      local may_be_changed = string.find(tasks.text(q, id) or '', '"priority":', 1, true)
+      due.update_urgent(q, may_be_changed and tasks.find_unfinished(q, id) or { id = id, options = {} }, tonumber(time))
     end
     return next_cursor
   end
 end
 
+local function is_unfinished_saga(fields)
+  local is_read, kind = pcall(function() return tasks.last_failure({ record = queue.decode(fields[4]) }) end)
+  return is_read and kind == 'cleanup'
+end
+
 -- Format 1 had no `unfinished_sagas`.
 local function list_unfinished_sagas(q, cursor)
   local sagas = q.root .. 'unfinished_sagas'
-  if cursor == START then redis.call('DEL', sagas) end
   local entries = redis.call('XRANGE', q.root .. 'dead', '(' .. cursor, '+', 'COUNT', queue.BATCH)
   for _, entry in ipairs(entries) do
     local id, fields = unpack(entry)
-    local is_read, kind = pcall(function() return tasks.last_failure({ record = queue.decode(fields[4]) }) end)
-    -- This fails if a running program has added a later entry, and then the step begins again.
-    if is_read and kind == 'cleanup' and redis.pcall('XADD', sagas, id, unpack(fields)).err then return nil end
+    local is_missing = is_unfinished_saga(fields) and #redis.call('XRANGE', sagas, id, id) == 0
+    if is_missing and redis.pcall('XADD', sagas, id, unpack(fields)).err then
+      -- A program of format 2 has added a later entry, and a stream only grows at its end.
+      redis.call('DEL', sagas)
+      return nil
+    end
   end
   return #entries == queue.BATCH and entries[#entries][1] or START
 end
