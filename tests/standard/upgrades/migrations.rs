@@ -127,7 +127,7 @@ fn on_sqlite_only_a_deliberate_upgrade_shuts_out_a_running_program() {
         let old_program = Connection::open(site.path("dtq.db")).unwrap();
         let change_a_status = || old_program.execute("UPDATE queue_states SET retained = retained", ());
         change_a_status().unwrap();
-        assert_refused(&site, site.command(&todays_program(), None).args(["tasks", "--check"]), "`store migrate`");
+        assert_refused(&site, site.command(&todays_program(), None).arg("status"), "`store migrate`");
         change_a_status().unwrap();
 
         migrate(&site);
@@ -135,6 +135,7 @@ fn on_sqlite_only_a_deliberate_upgrade_shuts_out_a_running_program() {
     }
     // Nothing else has this one open.
     let site = Site::recorded(Kind::Sqlite, OLDEST);
+    assert_refused(&site, site.command(&todays_program(), None).args(["tasks", "--check"]), "`store migrate`");
     stdout_of(site.command(&todays_program(), None).arg("status"));
 }
 
@@ -192,8 +193,8 @@ fn on_postgres_the_grants_and_objects_of_the_application_stay() {
 #[tokio::test]
 async fn on_postgres_the_application_does_not_queue_up_behind_a_migration() {
     let site = Site::recorded(Kind::Postgres, OLDEST);
-    let (report, application) = (site.session(), site.session());
-    report.run("BEGIN; SELECT count(*) FROM dtq.task_records");
+    let (dump, application) = (site.session(), site.session());
+    dump.run("BEGIN; LOCK dtq.tasks, dtq.parents IN ACCESS SHARE MODE");
     let migration = Program::start(site.command(&todays_program(), None).args(["store", "migrate"]));
     // The migration tries for longer than this.
     application.run("SET lock_timeout = '2s'");
@@ -203,10 +204,14 @@ async fn on_postgres_the_application_does_not_queue_up_behind_a_migration() {
     assert!(migration.log().contains("the upgrade waits for a transaction or a dump"), "{}", migration.log());
     assert_eq!(application.run("SELECT dtq.oldest_version()"), ["1"]);
 
-    report.run("COMMIT");
+    dump.run("COMMIT");
+    // No step waits for the application, and its SQL works between the steps.
+    let calls = "SELECT count(*) FROM dtq.task_records; SELECT dtq.enqueue('nightly');
+                 SELECT dtq.signal('go', '\"hello\"'::text, task => 'listens', key => 'lonely')";
+    application.run(&format!("BEGIN; {calls}"));
     assert!(is_killed_at(&site, "migrate.applied").await);
-    // No later step waits for the application, and its SQL works between the steps.
-    application.run("BEGIN; SELECT count(*) FROM dtq.task_records; SELECT dtq.enqueue('nightly')");
+    application.run(calls);
     migrate(&site);
-    application.run("SELECT dtq.enqueue('nightly'); COMMIT");
+    application.run(&format!("{calls}; COMMIT"));
+    assert_eq!(application.run("SELECT dtq.oldest_version()"), ["2"]);
 }

@@ -10,6 +10,7 @@ DECLARE
     _callers_path text := pg_catalog.current_setting('search_path');
     _callers_timeout text := pg_catalog.current_setting('lock_timeout');
     _callers_role text := pg_catalog.current_setting('role');
+    _callers_messages text := pg_catalog.current_setting('client_min_messages');
     _namespace oid;
     _owner name;
     _is_store boolean;
@@ -122,6 +123,7 @@ END LOOP;
 -- them.
 LOCK @schema@.schema_version IN SHARE UPDATE EXCLUSIVE MODE;
 SET LOCAL lock_timeout = '3s';
+SET LOCAL client_min_messages = warning;
 SELECT newest INTO _installed FROM @schema@.schema_version;
 SET LOCAL search_path = @schema@, pg_temp;
 IF to_regproc('completed_steps') IS NOT NULL THEN
@@ -132,5 +134,5 @@ END IF;
 END statement;
 
 PERFORM set_config('lock_timeout', _callers_timeout, true), set_config('search_path', _callers_path, true),
-        set_config('role', _callers_role, true);
+        set_config('client_min_messages', _callers_messages, true), set_config('role', _callers_role, true);
 END $install$;

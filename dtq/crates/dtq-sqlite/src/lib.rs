@@ -30,7 +30,7 @@ use dtq_core::store::{Result, StoreKind, StoreLocation};
 use errors::{JobResult, unusable};
 pub use export::Export;
 pub use options::{SqliteOptions, Synchronous};
-pub use schema::is_used_by_older_programs;
+pub use schema::is_outdated;
 use transaction::{Shared, Txn, View};
 
 /// A store that keeps tasks in a SQLite database. Clones share the same store; its threads end with the last clone.

@@ -159,7 +159,7 @@ fn run_program(program: Program<'_>, args: ProgramArgs, set_up: SetUpFn<'_>) -> 
             with_app(&store, set_up, tasks.set_up, |registry| {
                 registry.check_configured_names().map_err(CliError::usage)?;
                 if tasks.check {
-                    store.check_exists()?;
+                    store.check_current()?;
                     with_session(program, &store, None, async |session| {
                         boxed_local(tasks.check(session, &registry)).await
                     })

@@ -33,7 +33,7 @@ impl StoreSettings {
     }
 
     /// Returns an error if the file or the tables of the store do not exist, so that a mistyped URL creates none.
-    /// A command that only looks must not shut out the programs that are running either, so it refuses that upgrade.
+    /// Also refuses a migration that could shut out running programs.
     pub(super) fn check_exists(&self) -> CliResult {
         let no_store = |place: &str, other_remedy: &str| {
             CliError::failure(format!(
@@ -42,16 +42,10 @@ impl StoreSettings {
                 self.url.source
             ))
         };
-        let outdated = || {
-            CliError::failure(
-                "the store is older than this program: use the version that your workers run, or upgrade it with \
-                 `store migrate`",
-            )
-        };
         let Some(client) = self.postgres_client()? else {
             return match connect::missing_file(&self.url.value) {
                 Some(file) => Err(no_store(&file.display().to_string(), "")),
-                None if connect::is_used_by_older_programs(&self.url.value) => Err(outdated()),
+                None if connect::is_outdated_file(&self.url.value, true) => Err(outdated()),
                 None => Ok(()),
             };
         };
@@ -65,6 +59,12 @@ impl StoreSettings {
         }
     }
 
+    /// Like [`check_exists`](Self::check_exists), for a check before a deployment. The old programs must still start
+    /// after it, so it also refuses to migrate a file that is not in use.
+    pub(super) fn check_current(&self) -> CliResult {
+        if connect::is_outdated_file(&self.url.value, false) { Err(outdated()) } else { self.check_exists() }
+    }
+
     /// Returns the client that the program has set, or else a new one.
     pub(super) fn client(&self) -> CliResult<Client> {
         if let Some(client) = Client::of_process() {
@@ -76,4 +76,11 @@ impl StoreSettings {
             error => CliError::usage(format!("url (from {source}): {error}")),
         })
     }
+}
+
+fn outdated() -> CliError {
+    CliError::failure(
+        "the store is older than this program: use the version that your workers run, or upgrade it, or a copy of it, \
+         with `store migrate`",
+    )
 }

@@ -16,22 +16,25 @@ WHEN '624ca43fc696020449c68c37325dceee' THEN
     LOCK tasks, parents IN SHARE UPDATE EXCLUSIVE MODE;
     -- The application's queries queue up behind a request for an exclusive lock, so each try is short.
     SET LOCAL lock_timeout = '50ms';
-    FOR _tries_left IN REVERSE 11..0 LOOP
+    FOR _try IN 1..12 LOOP
         BEGIN
-            LOCK tasks, parents IN ACCESS EXCLUSIVE MODE;
+            IF _try <= 4 THEN
+                DROP INDEX IF EXISTS tasks_urgent;
+            ELSE
+                -- The application's transactions may overlap without end. This needs no lock that they have.
+                ALTER INDEX IF EXISTS tasks_urgent RENAME TO tasks_urgent_of_format_1;
+            END IF;
+            ALTER TABLE parents ADD deadline timestamptz, ADD first_claimed_at timestamptz;
             EXIT;
         EXCEPTION WHEN lock_not_available THEN
-            IF _tries_left = 0 THEN
+            IF _try = 12 THEN
                 RAISE lock_not_available USING MESSAGE = 'the upgrade waits for a transaction or a dump that has read '
-                    || 'the table @name@.tasks';
+                    || 'the table @name@.parents';
             END IF;
             PERFORM pg_sleep(0.2);
         END;
     END LOOP;
-
     CREATE OR REPLACE FUNCTION oldest_version() RETURNS int RETURN 2;
-    ALTER TABLE parents ADD deadline timestamptz, ADD first_claimed_at timestamptz;
-    DROP INDEX IF EXISTS tasks_urgent;
 ELSE
     RAISE SQLSTATE 'DQ000' USING MESSAGE =
         'its tables are older than any format that dtq can upgrade, or were changed by hand; undo such a change, or '

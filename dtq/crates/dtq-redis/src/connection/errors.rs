@@ -12,7 +12,7 @@ const IS_REPLICA: &str = "; this is a replica: point the URL at the primary, or 
 const OUT_OF_MEMORY: &str =
     "; it is out of memory: let workers drain the queues, run `queue prune` or `queue purge`, or raise maxmemory";
 /// For the error of `lua/format.lua`.
-pub(crate) const OLDER_FORMAT: &str = "; start a worker of this version, which upgrades the store";
+pub(crate) const OLDER_FORMAT: &str = "; run `store migrate` as a user who may write, or start a worker";
 
 /// Temporary errors of a server, with their remedies. A remedy must be true for every cause of its error.
 const REFUSALS: [(&str, &str); 14] = [

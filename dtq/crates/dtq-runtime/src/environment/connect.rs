@@ -125,11 +125,12 @@ pub fn missing_file(url: &str) -> Option<&Path> {
     sqlite_file(url).filter(|file| !file.exists())
 }
 
-/// Returns true if connecting to a SQLite URL would migrate its file, and so shut out programs that are running.
+/// Returns true if connecting to a SQLite URL would migrate its file. With `only_if_in_use`, another process must also
+/// have it open.
 #[cfg_attr(not(feature = "sqlite"), allow(unused_variables, reason = "no file can be opened"))]
-pub fn is_used_by_older_programs(url: &str) -> bool {
+pub fn is_outdated_file(url: &str, only_if_in_use: bool) -> bool {
     #[cfg(feature = "sqlite")]
-    return sqlite_file(url).is_some_and(dtq_sqlite::is_used_by_older_programs);
+    return sqlite_file(url).is_some_and(|file| dtq_sqlite::is_outdated(file, only_if_in_use));
     #[cfg(not(feature = "sqlite"))]
     false
 }

@@ -105,7 +105,7 @@ fn migrate_without_schema(store: &StoreSettings, out: &mut Output) -> CliResult 
         for queue in client.queues().await? {
             client.queue(queue).stats().await?;
         }
-        out.line(&format!("the store at {} is up to date", client.store().location().address))
+        out.line(&format!("the store at {} now has the current format", client.store().location().address))
     })
 }
 
