@@ -71,6 +71,8 @@ fn commands_of_key(server: &RedisServer, key: &str) -> Vec<Vec<String>> {
             .map(|member| words(&["ZADD", key], member.iter().rev()))
             .collect(),
         "stream" => commands_of_stream(server, key),
+        // Some servers list a key that has expired.
+        "none" => return Vec::new(),
         other => panic!("{key} is a {other}"),
     };
     let expiry = "local time = redis.call('TIME'); local ttl = redis.call('PTTL', KEYS[1])

@@ -32,6 +32,7 @@ async fn main(app: &mut App) -> anyhow::Result<()> {
         }
         Ok("produce") => stages::produce(&client, &database).await?,
         Ok("describe") => describe::print(&client).await?,
+        Ok("count") => println!("{} unfinished", client.queue("default").stats().await?.unfinished()),
         Ok("release") => stages::release(&client).await?,
         Ok("load") => stages::load().await?,
         Ok("million") => stages::million().await?,

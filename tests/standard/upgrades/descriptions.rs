@@ -120,7 +120,7 @@ fn add_forms(words: &[String], forms: &mut BTreeSet<String>) {
 fn add_fields(path: &str, value: &Value, forms: &mut BTreeSet<String>) {
     match value {
         Value::Object(fields) => {
-            fields.iter().for_each(|(name, field)| add_fields(&format!("{path}.{}", form(name)), field, forms))
+            fields.iter().for_each(|(name, field)| add_fields(&format!("{path}.{}", form(name)), field, forms));
         }
         Value::Array(items) => items.iter().for_each(|item| add_fields(&format!("{path}[]"), item, forms)),
         _ => drop(forms.insert(format!("{path} {}", form(&value.to_string())))),

@@ -55,7 +55,7 @@ async fn a_kill_at_any_step_loses_nothing(kind: Kind) {
 async fn twenty_programs_can_start_at_once(kind: Kind) {
     let site = Site::recorded(kind, OLDEST);
     let start = |_| {
-        let mut command = site.command(&todays_program(), Some("describe"));
+        let mut command = site.command(&todays_program(), Some("count"));
         // The server has few connections, and the machine may be busy.
         let options = if kind == Kind::Postgres { "?pool_size=2&response_timeout=60s" } else { "" };
         Program::start(command.env("DTQ_URL", site.url() + options))
