@@ -33,7 +33,7 @@ pub(crate) async fn perform(name: &str, act: Act) -> Result<String, TaskError> {
         Act::Succeeds => write_to_ledger(name),
         Act::Hangs => {
             HANGING.fetch_add(1, Ordering::SeqCst);
-            std::future::pending().await
+            return std::future::pending().await;
         }
         Act::Retries => return Err(format!("{name} must wait").into()),
         Act::Dies => return Err(TaskError::permanent(format!("{name} is broken"))),

@@ -1,4 +1,4 @@
-//! `store import` copies a SQLite store. `previous_version/sqlite.rs` checks that the copy behaves like the original.
+//! `store import` copies a SQLite store. `upgrades/import.rs` checks that the copy behaves like the original.
 
 use dtq::Client;
 use dtq_tests::{ProgramFixture, TIMEOUT, World, eventually, temp_dir};
