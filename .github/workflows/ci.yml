@@ -27,7 +27,7 @@ jobs:
     timeout-minutes: 45
     container:
       # The snapshots of compiler errors need this version of Rust.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Tests kill processes, and an init process reaps them.
       options: --init --shm-size 2g
     steps:
@@ -43,7 +43,7 @@ jobs:
     timeout-minutes: 180
     container:
       # The extended tier needs Debian.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init --shm-size 2g
     steps:
       - uses: actions/checkout@v5

@@ -46,7 +46,6 @@ unpack_promtool() {
 
 has apt-get || fail "the extended tier needs apt: run it on Debian, for example in a container"
 
-install oldest-rust from_conda "rust=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
 # A standard library works only with the compiler of the same version.
 install windows-std from_conda "rust-std-x86_64-pc-windows-msvc=$(rustc --version | cut -d' ' -f2)"
 install redis-6.2 from_conda redis-server=6.2

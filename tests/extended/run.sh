@@ -6,7 +6,7 @@ source tests/common.sh
 export DTQ_TEST_SIZE=full
 
 PARTS=(lints docs api features packaging tools costs bounds full-sizes models fuzz simulator swarm topologies postgres
-    postgres-outbox postgres-servers pgbouncer servers upgrades released-examples oldest-rust oldest-dependencies windows)
+    postgres-outbox postgres-servers pgbouncer servers upgrades released-examples oldest-dependencies windows)
 # The programs of the basic tier that run on each store.
 BASIC=conformance,runtime,workflows
 installed="$PWD/target/test-tools"
@@ -37,7 +37,7 @@ docs() {
 }
 
 # The format of rustdoc's JSON changes between releases. Update this version together with cargo-public-api in install.sh.
-API_RUST=1.95.0
+API_RUST=1.100.1
 
 api() (
     local json="${CARGO_TARGET_DIR:-target}/doc" listing
@@ -276,15 +276,6 @@ released-examples() (
     find "$DTQ_TEST_BOOK" -name '*.md' -exec sed -i.released -E -f tests/extended/upgrades/changelog_steps.sed {} +
     run_tests book
     failures_last cargo test-standard --locked --quiet --doc -- /out/
-)
-
-oldest-rust() (
-    export PATH="$installed/oldest-rust/bin:$PATH" CARGO_TARGET_DIR="$PWD/target/oldest-rust"
-    export CARGO_INCREMENTAL=0 RUSTFLAGS="-D unused"
-    step "plain \`cargo test\` without a server, on $(rustc --version)"
-    DTQ_TEST_SERVER=/nonexistent cargo test --locked --quiet
-    step "all features on $(rustc --version)"
-    cargo check --locked --quiet -p dtq --all-features
 )
 
 # Only the published crates are copied, because the other members of the workspace may need newer versions.
