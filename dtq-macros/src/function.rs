@@ -250,3 +250,8 @@ pub(crate) fn docs(attrs: &[Attribute], about: &str) -> TokenStream {
     let about = if docs.is_empty() { about.to_owned() } else { format!("\n{about}") };
     quote!(#(#docs)* #[doc = #about])
 }
+
+/// Returns the attribute for a handler that calls this function. The handler of a plain function awaits nothing.
+pub(crate) fn allow_unused_async(sig: &Signature) -> Option<TokenStream> {
+    sig.asyncness.is_none().then(|| quote!(#[allow(clippy::unused_async_trait_impl)]))
+}

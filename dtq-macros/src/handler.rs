@@ -84,6 +84,8 @@ impl Handler<'_> {
         let task = if self.declaration.is_some() { task } else { function::respan(task, span) };
         let head = quote_spanned!(span=>
             async fn handler(__ctx: #spanned_private::Context, __args: #task) -> #spanned_private::AttemptOutcome);
+        let allow_unused_async = function::allow_unused_async(sig);
+        let head = quote!(#allow_unused_async #head);
         if self.is_broken {
             return quote!(#head { ::core::unreachable!() });
         }
@@ -108,7 +110,7 @@ impl Handler<'_> {
                 -> #spanned_private::AttemptOutcome);
         quote! {
             #head { #private::only(Self::batch(__ctx, ::std::vec![__args]).await) }
-            #batch {
+            #allow_unused_async #batch {
                 #checks
                 let mut __calls = __calls.into_iter();
                 let ::core::option::Option::Some(__args) = __calls.next() else {

@@ -185,5 +185,6 @@ fn handler(sig: &Signature, params: &[Param], permanent_if: Option<&Path>, priva
     let span = function::at(sig.ident.span());
     let head =
         quote_spanned!(span=> async fn handler(__ctx: #spanned_private::Message) -> #spanned_private::AttemptOutcome);
-    quote!(#head { #payload #call #outcome })
+    let allow_unused_async = function::allow_unused_async(sig);
+    quote!(#allow_unused_async #head { #payload #call #outcome })
 }

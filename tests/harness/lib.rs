@@ -58,3 +58,7 @@ pub use tasks::{
 pub use transitions::{SUCCESSOR_TRANSITIONS, TRANSITIONS};
 pub use worker_fixture::{Probe, WorkerFixture, failures};
 pub use world::{World, assert_sound};
+
+// Only test programs use these. They are optional, which a dev-dependency cannot be.
+#[cfg(feature = "standard")]
+use {opentelemetry_sdk as _, proptest as _, stats_alloc as _, tracing_opentelemetry as _};

@@ -95,11 +95,11 @@ fn literals(file: impl AsRef<Path>) -> Vec<Literal> {
     }
 
     let pieces: Vec<_> = code.split(quote).collect();
-    let literal = |pair: &[&str]| Literal {
+    let literal = |pair: &[&str; 2]| Literal {
         code_before: pair[0].rsplit('\n').next().unwrap().to_owned(),
         text: pair[1].to_owned(),
     };
-    pieces.chunks_exact(2).map(literal).collect()
+    pieces.as_chunks().0.iter().map(literal).collect()
 }
 
 #[track_caller]

@@ -251,8 +251,8 @@ impl Process {
         let is_workflow =
             function_named(ctx.task()).is_some_and(|id| self.run.versions_of(id).any(Function::is_workflow));
         let slots = match self.own_slots.get(ctx.task_id().queue()) {
-            Some(own) => Some(own).filter(|_| !is_workflow),
-            None => Some(&*self.free_slots).filter(|_| is_inline),
+            Some(own) => (!is_workflow).then_some(own),
+            None => is_inline.then_some(&*self.free_slots),
         };
         let slot = slots.map(Semaphore::try_acquire);
         if matches!(slot, Some(Err(_))) {

@@ -87,7 +87,7 @@ impl Model {
 
     /// Adds a worker's entry. Returns the workflow, or `None` if the store refuses the entry.
     fn advance(&mut self, grant: usize) -> Option<usize> {
-        let workflow = Some(self.grants[grant].task).filter(|_| self.is_current(grant))?;
+        let workflow = self.is_current(grant).then_some(self.grants[grant].task)?;
         let task = self.task(workflow);
         if task.cancel_requested && !task.has_started() {
             return None;

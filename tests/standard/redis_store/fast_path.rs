@@ -147,7 +147,7 @@ async fn raw_keys_both_paths_release_the_same_permits() {
 #[tokio::test]
 async fn raw_keys_both_paths_store_the_same_after_renewals_reports_and_cancellations() {
     let meanwhile = async |w: &World, deliveries: &mut Vec<Delivery>| {
-        for three in deliveries.chunks_exact(3) {
+        for three in deliveries.as_chunks::<3>().0 {
             w.renew(&[&three[0].lease]).await;
             w.report_everything(&three[1]).await;
             w.cancel(&three[2].lease.task_id).await;

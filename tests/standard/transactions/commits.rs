@@ -48,7 +48,7 @@ async fn a_worker_finds_a_task_that_is_committed_during_a_silence() -> anyhow::R
     let store = Client::connect(&f.schema.url_at(f.schema.port()))?.store().clone();
     let wait = WaitRequest { kind: ClaimKind::Tasks, queues: vec![queue("quiet")], timeout: HOUR, unknown: Vec::new() };
     let keep_busy = async {
-        for round in 0.. {
+        for round in 0..u32::MAX {
             let mut tx = f.begin().await;
             let queues = ["one", "another", if round == 50 { "quiet" } else { "one" }];
             for name in queues {
