@@ -223,7 +223,8 @@ fn check_order(settings: &[Entry], effects: OptionEffects, errors: &mut Errors) 
     {
         errors.at(
             &entry.key,
-            "only a dead letter can hold an ordered group: remove this option, or `on_dead_letter = \"hold\"`",
+            "only a dead letter can hold an ordered group: remove this option, or let the group continue with \
+             `ordered(on_dead_letter = \"release\")`",
         );
     }
 }

@@ -21,6 +21,7 @@ use crate::{awaits, options, shared, types, values};
 pub(crate) const OPTIONS: &OptionTable = &[
     ("name rename task", "name = \"charge\""),
     ("aliases alias", "aliases = [\"old_name\"]"),
+    ("removed removed_arguments ignore", "removed = [\"old_argument\"]"),
     ("policy options defaults", "policy = PATIENT"),
     ("queue task_queue", "queue = \"high\""),
     ("priority", "priority = 9"),
@@ -53,7 +54,7 @@ pub(crate) const OPTIONS: &OptionTable = &[
     ("crate", "crate = \"path::to::dtq\""),
 ];
 
-const ORDERED: &OptionTable = &[("on_dead_letter hold on_failure", "on_dead_letter = \"hold\"")];
+const ORDERED: &OptionTable = &[("on_dead_letter hold on_failure", "on_dead_letter = \"release\"")];
 
 const BATCH: &OptionTable =
     &[("size max", "size = 100"), ("wait timeout", "wait = \"1s\""), ("concurrency", "concurrency = 2")];
@@ -152,11 +153,14 @@ impl Task {
             }
             "on_failure" => self.on_failure(entry, errors),
             name if shared::OPTIONS.contains(&name) => shared::assign(entry, &self.private, errors),
-            "aliases" => {
+            "aliases" | "removed" => {
                 let Expr::Array(names) = values::peel(entry.require_value(errors)?) else {
                     errors.at(&entry.key, format!("write a list of names: `{}`", entry.example));
                     return None;
                 };
+                if entry.key == "removed" {
+                    return Some(set(&entry.key, &quote!(&#names)));
+                }
                 let names: Vec<_> = names.elems.iter().filter_map(|name| values::name(name, "task", errors)).collect();
                 Some(set(&entry.key, &quote!(&[#(#names),*])))
             }
@@ -203,13 +207,13 @@ impl Task {
     fn ordered(&mut self, entry: &Entry, errors: &mut Errors) -> Option<TokenStream> {
         let private = &self.private;
         if let Value::Set(value) = &entry.value {
-            errors.at(value, "write `ordered`, or `ordered(on_dead_letter = \"hold\")`");
+            errors.at(value, "write `ordered`, or `ordered(on_dead_letter = \"release\")`");
             return None;
         }
         let fields = entry.fields(ORDERED, errors);
         let on_dead_letter = match fields.first() {
             Some(field) => values::one_of(field.require_value(errors)?, &["release", "hold"], errors)?,
-            None => Ident::new("Release", entry.key.span()),
+            None => Ident::new("Hold", entry.key.span()),
         };
         self.effects.holds_group = on_dead_letter == "Hold";
         Some(set(&entry.key, &some(quote!(#private::OnDeadLetter::#on_dead_letter))))

@@ -320,7 +320,10 @@ async fn raw_keys_work_that_is_done_once_continues_when_memory_runs_out() {
     let _: () = w.server().command(&["CONFIG", "SET", "maxmemory", "1"]);
     let lease = held.lease.clone();
     let key = "k".to_owned();
-    let state = w.store().begin_once(BeginOnceRequest { lease: lease.clone(), key: key.clone(), run: 1 }).await;
+    let state = w
+        .store()
+        .begin_once(BeginOnceRequest { lease: lease.clone(), key: key.clone(), aliases: Vec::new(), run: 1 })
+        .await;
     assert_eq!(state.unwrap(), OnceState::Begun, "a task that cannot continue never frees its memory");
     let done = Some(("1".into(), Duration::from_secs(60)));
     assert!(w.store().end_once(EndOnceRequest { lease, key, run: 1, done }).await.unwrap());

@@ -62,7 +62,10 @@ async fn id_of(w: &World, from: &str, key: &str) -> TaskId {
 }
 
 async fn begin_once(w: &World, held: &Delivery) -> OnceState {
-    w.store().begin_once(BeginOnceRequest { lease: held.lease.clone(), key: "mail".into(), run: 1 }).await.unwrap()
+    w.store()
+        .begin_once(BeginOnceRequest { lease: held.lease.clone(), key: "mail".into(), aliases: Vec::new(), run: 1 })
+        .await
+        .unwrap()
 }
 
 async fn declare(w: &World) -> String {

@@ -12,7 +12,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 const RUN: u64 = u64::MAX;
 
 async fn begin(w: &World, held: &Delivery, key: &str) -> OnceState {
-    let request = BeginOnceRequest { lease: held.lease.clone(), key: key.to_owned(), run: RUN };
+    let request = BeginOnceRequest { lease: held.lease.clone(), key: key.to_owned(), aliases: Vec::new(), run: RUN };
     w.store().begin_once(request).await.unwrap()
 }
 
@@ -95,7 +95,7 @@ async fn the_same_attempt_may_ask_again(w: &World) {
 async fn a_dropped_call_cannot_end_a_later_call_of_the_same_attempt(w: &World) {
     let held = w.running(task("a")).await;
     let lease = held.lease.clone();
-    let request = |run| BeginOnceRequest { lease: lease.clone(), key: "k".to_owned(), run };
+    let request = |run| BeginOnceRequest { lease: lease.clone(), key: "k".to_owned(), aliases: Vec::new(), run };
     let finish = |run, result: &'static str| {
         let done = Some((Bytes::from_static(result.as_bytes()), HOUR));
         EndOnceRequest { lease: lease.clone(), key: "k".to_owned(), run, done }
@@ -197,7 +197,7 @@ async fn many_who_ask_at_once_begin_it_once(w: &World) {
     let held = w.claim(64).await;
     let store = w.store();
     let asks = held.iter().map(|one| {
-        let request = BeginOnceRequest { lease: one.lease.clone(), key: "k".to_owned(), run: RUN };
+        let request = BeginOnceRequest { lease: one.lease.clone(), key: "k".to_owned(), aliases: Vec::new(), run: RUN };
         let store = store.clone();
         tokio::spawn(async move { store.begin_once(request).await.unwrap() })
     });

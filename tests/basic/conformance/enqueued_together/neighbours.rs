@@ -155,12 +155,12 @@ async fn one_is_renewed_and_reports_progress(w: &World) {
         w.report_everything(one).await;
         let lease = one.lease.clone();
         let key = retention.as_secs().to_string();
-        let request = BeginOnceRequest { lease: lease.clone(), key: key.clone(), run: 1 };
+        let request = BeginOnceRequest { lease: lease.clone(), key: key.clone(), aliases: Vec::new(), run: 1 };
         assert_eq!(w.store().begin_once(request).await.unwrap(), OnceState::Begun);
         let done = Some(("1".into(), MINUTE));
         assert!(w.store().end_once(EndOnceRequest { lease, key: key.clone(), run: 1, done }).await.unwrap());
         // Work that another task completed counts for all.
-        let request = BeginOnceRequest { lease: held[0].lease.clone(), key, run: 2 };
+        let request = BeginOnceRequest { lease: held[0].lease.clone(), key, aliases: Vec::new(), run: 2 };
         assert_eq!(w.store().begin_once(request).await.unwrap(), OnceState::Done("1".into()));
         assert_eq!(records(w, &neighbours(&ids(&held))).await, before);
         assert_eq!(w.record(&one.lease.task_id).await.checkpoint.as_deref(), Some(&b"[7]"[..]));

@@ -34,12 +34,14 @@ const SYNTAX_ERRORS: [&str; 23] = [
     "recursion limit exceeded",
 ];
 
-/// The starts of messages that name only types, their fields and encryption keys: those of serde, then those of
-/// `Secret`.
-const SAFE_STARTS: [&str; 7] = [
+/// The starts of messages that name only types, their fields and encryption keys: those of serde, those about
+/// ignored fields, and those of `Secret`.
+const SAFE_STARTS: [&str; 9] = [
     "missing field `",
     "duplicate field `",
     "data did not match any variant of untagged enum ",
+    "unknown argument \"",
+    "the argument `",
     "the value of a secret is not a valid `",
     "a secret needs the encryption key \"",
     "a secret cannot be decrypted: ",

@@ -57,6 +57,9 @@ pub trait AdminStore: Send + Sync {
     /// its payload with the JSON string `"pruned:<hash>"`, and replaces a result of more than [`SMALL_PAYLOAD`] bytes
     /// with [`PRUNED_RESULT`]. Only these parts count, and only if together they exceed [`SMALL_PAYLOAD`].
     ///
+    /// Only a record with the default retention is pruned, which for a task with a key includes
+    /// [`Idempotency::DEFAULT_KEEP`](crate::types::Idempotency::DEFAULT_KEEP). Any other is a user's choice.
+    ///
     /// Dead letters are not pruned. Neither are requeued tasks or unsuccessful child workflows, because a workflow may
     /// still need them.
     async fn prune(&self, request: PruneRequest) -> Result<PruneReply>;

@@ -58,6 +58,8 @@ pub struct BeginOnceRequest {
     pub lease: Lease,
     /// The key of the work.
     pub key: String,
+    /// Other keys under which the same work may be done or in progress. They are only read, after `key`.
+    pub aliases: Vec<String>,
     /// Distinguishes the calls of one attempt. If an attempt abandons the work and begins it again, only the second
     /// call can end it.
     pub run: u64,

@@ -80,8 +80,9 @@ pub use schema::{
 pub use search::{SearchRange, SearchStore, TaskSearch};
 pub use sessions::{MAX_SESSIONS, SessionId, SessionStore};
 pub use tasks::{
-    CancellationQuery, Cancellations, Claim, ClaimKind, ClaimReply, EnqueueOutcome, LostAttempt, QueueFull, Quota,
-    Refusal, RenewOutcome, Renewal, SettleOutcome, Settlement, TaskStore, Transition, WaitRequest, WorkQuery,
+    CancellationQuery, Cancellations, Claim, ClaimKind, ClaimReply, EnqueueOutcome, KeyConflict, LostAttempt,
+    QueueFull, Quota, Refusal, RenewOutcome, Renewal, SettleOutcome, Settlement, TaskStore, Transition, WaitRequest,
+    WorkQuery,
 };
 pub use telemetry::{Measurement, QueueStatus, SeriesQuery, SeriesSelector, StoredPoints, TelemetryStore};
 pub use transactions::{Selection, TransactionOutcome, TransactionRequest, TransactionStore};

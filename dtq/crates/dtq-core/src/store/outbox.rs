@@ -21,7 +21,8 @@ pub trait OutboxStore: Send + Sync {
     ///
     /// The store writes a receipt for each row that it applies, in the same transition and whatever the outcome. A row
     /// that already has a receipt is skipped. Otherwise its task is stored as by
-    /// [`enqueue`](super::TaskStore::enqueue), but without the depth limit.
+    /// [`enqueue`](super::TaskStore::enqueue), but without the depth limit. A
+    /// [`KeyConflict`](super::KeyConflict) makes it a dead letter.
     ///
     /// After an error, the first rows may have been applied.
     async fn relay(&self, queue: &QueueName, rows: Vec<OutboxRow>) -> Result<Vec<RelayOutcome>>;

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use serde_json::value::RawValue;
 
-use super::{ChangeRefusal, CheckedChanges, QueueFull, Result, SignalOutcome};
+use super::{ChangeRefusal, CheckedChanges, KeyConflict, QueueFull, Result, SignalOutcome};
 use crate::types::{Actor, Lease, NewTask, QueueName, TaskId};
 
 /// Lets the application make requests on its own connection, at any isolation level.
@@ -13,7 +13,7 @@ use crate::types::{Actor, Lease, NewTask, QueueName, TaskId};
 ///   effects. Delays and times to live count from the request.
 /// - Until its commit, a transaction holds no lock that a call of the store or another request needs.
 /// - If a new task turns out to be a duplicate, its id resolves to the task that owns the key, for as long as that task
-///   has a record.
+///   has a record. After a [`KeyConflict`], it is the id of a dead letter.
 #[async_trait]
 pub trait TransactionStore: Send + Sync {
     /// Returns a query that checks whether the tables exist, with its parameter, or `None` once the store knows that
@@ -38,7 +38,7 @@ pub trait TransactionStore: Send + Sync {
 /// What a transaction asks of one queue.
 #[derive(Debug, Clone)]
 pub enum TransactionRequest {
-    /// Enqueues all of these tasks, or none if the queue is full.
+    /// Enqueues all of these tasks, or none if one is refused.
     Enqueue(Vec<NewTask>),
     /// Cancels tasks.
     Cancel(Selection, Actor),
@@ -79,14 +79,11 @@ pub enum Selection {
 pub enum TransactionOutcome {
     /// The request is recorded.
     Accepted,
-    /// The calls are recorded.
-    Enqueued {
-        /// The id of each call.
-        ids: Vec<TaskId>,
-        /// The ascending indexes of those whose idempotency key is taken with other arguments, as far as the
-        /// transaction can see.
-        differing: Vec<usize>,
-    },
+    /// The calls are recorded, with these ids.
+    Enqueued(Vec<TaskId>),
+    /// The idempotency key of the call with this index belongs to a task that cannot stand for it, as far as the
+    /// transaction can see.
+    KeyConflict(usize, TaskId, KeyConflict),
     /// The tasks would exceed the depth limit.
     Full(QueueFull),
     /// The time to live of a task would end before its due time.

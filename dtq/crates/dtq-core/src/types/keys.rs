@@ -13,8 +13,8 @@ pub const MAX_KEY_LEN: usize = 512;
 /// [`Call::idempotency_key`].
 ///
 /// While the key's task is unfinished, another call with the key fails with
-/// [`EnqueueError::InProgress`]. Afterwards, a call returns the finished task for as
-/// long as the key is remembered.
+/// [`EnqueueError::InProgress`]. After its success, a call returns that task for as long as the key is remembered.
+/// A call fails with another error if its arguments differ, or if the task has ended without success.
 ///
 /// Keys belong to a queue and a task name: `order-17` of the task `charge` and `order-17` of the task `refund` are
 /// different keys.

@@ -47,10 +47,9 @@ impl Delay {
 #[non_exhaustive]
 pub enum OnDeadLetter {
     /// The next task of the group starts.
-    #[default]
     Release,
-    /// No later task of the group starts until the dead letter is requeued, discarded or purged, or until its
-    /// [retention](Policy::DEAD_LETTER_RETENTION) ends.
+    /// No later task of the group starts until the dead letter is requeued, discarded or purged. It does not expire.
+    #[default]
     Hold,
 }
 

@@ -259,7 +259,9 @@ impl From<EnqueueError> for HttpError {
         let detail = error.to_string();
         match error {
             EnqueueError::Store { cause, .. } => cause.into(),
-            EnqueueError::InProgress { id, .. } => Self::conflict(detail).with(|problem| problem.id = Some(id)),
+            EnqueueError::InProgress { id, .. } | EnqueueError::BeingCancelled { id, .. } => {
+                Self::conflict(detail).with(|problem| problem.id = Some(id))
+            }
             EnqueueError::QueueFull { queue, depth, limit, .. } => {
                 let detail =
                     format!("the queue {queue} has reached its depth limit: try again later, or raise the limit");

@@ -90,42 +90,30 @@ impl Submission {
         Ok(Self { task, uses_token, has_definition: !definition.is_unknown })
     }
 
-    /// Returns the earlier task that has this task's key, if its payload differs.
-    async fn key_conflict(&self, client: &Client, reply: &StoreReply) -> Result<Option<TaskId>, StoreError> {
-        let earlier = match reply {
-            // The store also recognises a payload that it has pruned.
-            Ok(handle) if handle.payload_differs() => client.get(handle.id()).await?,
-            Err(EnqueueError::InProgress { id, .. }) => client.get(id).await?,
-            _ => None,
-        };
-        Ok(earlier.filter(|earlier| self.reuses_key_of(earlier)).map(|earlier| earlier.id))
+    /// Returns true if the key belongs to a task that has not succeeded, and has another payload.
+    async fn differs_from_failed(&self, client: &Client, reply: &StoreReply) -> Result<bool, StoreError> {
+        let Err(EnqueueError::NotSucceeded { id, .. }) = reply else { return Ok(false) };
+        let earlier = client.get(id).await?;
+        Ok(earlier.is_some_and(|earlier| payload_hash(&earlier.payload) != payload_hash(&self.task.payload)))
     }
 
-    /// Returns true if an earlier task has the same idempotency key, but is another call.
-    fn reuses_key_of(&self, earlier: &Record) -> bool {
-        let NewTask { payload, idempotency, unique, .. } = &self.task;
-        let owned = unique.as_ref().filter(|unique| earlier.unique_key.as_ref() == Some(&unique.key));
-        // If calls are merged, a later one may have changed the stored payload, so a difference proves nothing.
-        let may_be_replaced = owned.is_some_and(|unique| unique.mode.merges_calls());
-        let is_same_call = may_be_replaced || payload_hash(&earlier.payload) == payload_hash(payload);
-        !is_same_call && earlier.idempotency_key.as_ref() == idempotency.as_ref().map(|idempotency| &idempotency.key)
-    }
-
-    fn outcome(
-        &self,
-        reply: StoreReply,
-        key_conflict: Option<TaskId>,
-        workers: &[WorkerInfo],
-    ) -> Result<EnqueuedView, SubmitError> {
-        if let Some(earlier) = key_conflict {
+    fn outcome(&self, reply: StoreReply, differs: bool, workers: &[WorkerInfo]) -> Result<EnqueuedView, SubmitError> {
+        let reused = |earlier| {
             let field = if self.uses_token { "token" } else { "idempotency_key" };
-            return Err(SubmitError::KeyReused { field, earlier });
-        }
-
+            Err(SubmitError::KeyReused { field, earlier })
+        };
         let task = &self.task.task;
         let mut view = match reply {
             Ok(handle) => EnqueuedView::new(task, &handle),
             Err(EnqueueError::InProgress { id, .. }) if self.uses_token => EnqueuedView::existing(task, id),
+            Err(EnqueueError::OtherArguments { id, .. }) => return reused(id),
+            Err(EnqueueError::NotSucceeded { id, .. }) if differs => return reused(id),
+            // A repeated request gets the same task, however it has ended.
+            Err(EnqueueError::NotSucceeded { id, status, .. }) => {
+                let mut view = EnqueuedView::existing(task, id);
+                view.warnings.push(format!("The task has ended as {status}. To run it again, requeue it."));
+                view
+            }
             Err(error) => return Err(SubmitError::Enqueue(error)),
         };
         if !self.has_definition {
@@ -161,7 +149,7 @@ pub(crate) async fn submit(
     let tasks = submissions.iter().map(|submission| submission.task.clone()).collect();
     let replies = client.enqueue_checked(tasks).await.map_err(in_enqueue)?;
     let replies: Vec<_> = submissions.iter().zip(replies).collect();
-    let conflicts = read_each(&replies, |(submission, reply)| submission.key_conflict(client, reply)).await;
+    let conflicts = read_each(&replies, |(submission, reply)| submission.differs_from_failed(client, reply)).await;
     let conflicts = conflicts.into_iter().collect::<Result<Vec<_>, _>>().map_err(after_enqueue)?;
 
     let outcomes = replies.into_iter().zip(conflicts);

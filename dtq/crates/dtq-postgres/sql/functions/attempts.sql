@@ -158,16 +158,20 @@ END $$;
 CREATE FUNCTION begin_once(_queue queues, _request jsonb) RETURNS reply LANGUAGE plpgsql AS $$
 DECLARE
     _lease lease := jsonb_populate_record(NULL::lease, _request -> 'lease');
+    _key text;
     _known once;
 BEGIN
-    SELECT * INTO _known FROM once WHERE queue = _queue.id AND key = _request ->> 'key' AND expires_at > clock();
     IF NOT EXISTS (SELECT FROM leased_task(_lease)) THEN
         RETURN ('{"state": "lost"}', NULL)::reply;
-    ELSIF _known.result IS NOT NULL THEN
-        RETURN ('{"state": "done", "result": 1}', ARRAY[_known.result])::reply;
-    ELSIF _known.task <> id_of(_lease.id) AND _known.lease = (SELECT lease FROM tasks WHERE id = _known.task) THEN
-        RETURN ('{"state": "busy"}', NULL)::reply;
     END IF;
+    FOREACH _key IN ARRAY (_request ->> 'key') || texts(_request -> 'aliases') LOOP
+        SELECT * INTO _known FROM once WHERE queue = _queue.id AND key = _key AND expires_at > clock();
+        IF _known.result IS NOT NULL THEN
+            RETURN ('{"state": "done", "result": 1}', ARRAY[_known.result])::reply;
+        ELSIF _known.task <> id_of(_lease.id) AND _known.lease = (SELECT lease FROM tasks WHERE id = _known.task) THEN
+            RETURN ('{"state": "busy"}', NULL)::reply;
+        END IF;
+    END LOOP;
     DELETE FROM once WHERE queue = _queue.id AND key = _request ->> 'key';
     INSERT INTO once (queue, key, task, lease, run, expires_at)
     VALUES (_queue.id, _request ->> 'key', id_of(_lease.id), _lease.lease, (_request ->> 'run')::numeric,

@@ -4,7 +4,8 @@
 -- one by one. The *outcome* of a call is one of these JSON values:
 --
 --   "default:5-1700000000000-17"                              the id of its new task
---   {"owner": .., "other_arguments": .., "in_progress": ..}  the task that owns its key
+--   {"owner": .., "other_arguments": .., "in_progress": ..,  the task that owns its key
+--    "conflict": ..}
 --   {"depth": .., "limit": ..}                                the queue is full
 --   null                                                      it would overtake a request that is set aside
 
@@ -115,6 +116,28 @@ BEGIN
     RETURN to_json((insert_tasks(_queue, ARRAY[_call], ARRAY[_payload], _must_wait))[1]);
 END $$;
 
+-- Returns the `KeyConflict` between a call and the task that has its idempotency key, or NULL if there is none.
+CREATE FUNCTION conflict_of_repeat(_call call, _status status, _payload_hash bigint) RETURNS text STABLE
+RETURN CASE WHEN _call.ordering = 'merge' THEN NULL
+            WHEN _status > 'running' AND _status <> 'succeeded' THEN _status::text
+            WHEN _payload_hash <> _call.payload_hash THEN 'other_arguments' END;
+
+-- Keeps a call as a dead letter, because its caller is gone and the task `_owner` has its key. See `KeyConflict`.
+-- Returns its outcome.
+CREATE FUNCTION keep_refused(_queue queues, _call call, _payload bytea, _owner text) RETURNS json LANGUAGE plpgsql AS $$
+DECLARE
+    _outcome json := insert_task(_queue, jsonb_populate_record(_call, '{
+        "idempotency_key": null, "key_retention_ms": null, "unique_key": null, "unique_period_ms": null,
+        "ordering": null, "on_failure": null, "delay_ms": null, "due_at_ms": null, "ttl_ms": null, "dead_letter": true
+    }'), _payload);
+    _task tasks := lock_task(id_of(_outcome #>> '{}'));
+BEGIN
+    PERFORM fail(_task, failure_of(_task, 'permanent', format(
+        'its key belongs to task %s, which has other arguments or has not succeeded; requeue it to run it anyway',
+        _owner)));
+    RETURN _outcome;
+END $$;
+
 -- Returns the outcome of a call if another task has one of its keys, and otherwise NULL.
 --
 -- A workflow that is closed or being cancelled no longer receives signals, and it is too late to refuse a call whose
@@ -157,8 +180,11 @@ BEGIN
             UPDATE tasks SET dead_letter = true WHERE id = _task.id AND NOT dead_letter;
         END IF;
     END IF;
-    RETURN json_build_object('owner', _owner, 'other_arguments', (_task.payload_hash <> _call.payload_hash) IS TRUE,
-                             'in_progress', _is_cancelled OR (_is_repeat AND _task.status <= 'running'));
+    RETURN json_build_object(
+        'owner', _owner, 'other_arguments', (_task.payload_hash <> _call.payload_hash) IS TRUE,
+        'in_progress', _is_cancelled OR (_is_repeat AND _task.status <= 'running'),
+        'conflict', CASE WHEN _is_repeat THEN conflict_of_repeat(_call, _task.status, _task.payload_hash)
+                         WHEN _is_cancelled THEN 'being_cancelled' END);
 END $$;
 
 -- Returns the positions of the calls that may meet another task with their key or in their ordered group.
@@ -211,6 +237,8 @@ BEGIN
             ELSE
                 _outcome := insert_task(_queue, _calls[_next], _payloads[_next]);
             END IF;
+        ELSIF _outcome ->> 'conflict' IS NOT NULL AND _calls[_next].committed_at IS NOT NULL THEN
+            _outcome := keep_refused(_queue, _calls[_next], _payloads[_next], _outcome ->> 'owner');
         END IF;
         IF is_new_task(_outcome) THEN
             _depth := _depth + 1;

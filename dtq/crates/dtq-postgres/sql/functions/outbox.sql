@@ -36,6 +36,8 @@ BEGIN
             _payload := _payloads[_row.ordinality];
             _outcome := jsonb_build_object('enqueue', coalesce(
                 task_of_key(_queue, _row.call, _payload), insert_task(_queue, _row.call, _payload)));
+            PERFORM keep_refused(_queue, _row.call, _payload, _outcome #>> '{enqueue,owner}')
+            WHERE _outcome #>> '{enqueue,conflict}' IS NOT NULL;
             PERFORM add_receipt(_queue.id, _row.token, receipt_retention());
         END IF;
         _outcomes := _outcomes || _outcome;

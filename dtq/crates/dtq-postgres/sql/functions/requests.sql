@@ -146,6 +146,7 @@ BEGIN
         WINDOW alike AS (PARTITION BY CASE WHEN coalesce(idempotency_key, unique_key) IS NULL THEN number END,
                                       idempotency_key, unique_key,
                                       body - '{payload_hash,metadata}'::text[],
+                                      CASE WHEN idempotency_key IS NOT NULL THEN body -> 'payload_hash' END,
                                       -- These keys can expire between two commits.
                                       CASE WHEN body ?| '{unique_period_ms,idempotency_key}' THEN position END
                          ORDER BY ordinality ROWS BETWEEN UNBOUNDED PRECEDING AND UNBOUNDED FOLLOWING)
@@ -170,8 +171,7 @@ BEGIN
     IF _contested <> '{}' THEN
         WITH merged AS (
             SELECT request.task, owner.id, owner.public_id,
-                   owner.ordering IS DISTINCT FROM 'merge'
-                   AND (owner.payload_hash <> hash OR owner.cancel_reason IS NOT NULL) AS is_ignored
+                   owner.ordering IS DISTINCT FROM 'merge' AND owner.payload_hash <> hash AS is_ignored
             FROM jsonb_array_elements(_outcomes) WITH ORDINALITY,
                  task_with_id(id_of(coalesce(value ->> 'owner', value #>> '{}'))) AS owner,
                  unnest(array_positions(_folded_into, _applied[ordinality])) AS place,
@@ -182,8 +182,7 @@ BEGIN
             INSERT INTO merged_calls (public_id, owner) SELECT task, id FROM merged
         )
         SELECT string_agg(DISTINCT public_id, ', ') INTO _owners FROM merged WHERE is_ignored;
-        PERFORM warn('enqueues in transactions found existing tasks that have different arguments or are cancelled: '
-                     || _owners)
+        PERFORM warn('enqueues in transactions found existing tasks that have different arguments: ' || _owners)
         WHERE _owners IS NOT NULL;
     END IF;
     DELETE FROM requests
@@ -228,6 +227,9 @@ BEGIN
             END IF;
             -- The history also shows a signal that has come too late.
             PERFORM append_signal(_task, _request.payload) WHERE accepts_signals(_task) OR _task.workflow_started;
+            -- It races against timers with the time of its commit.
+            UPDATE history SET at = time_of(_request.committed_at)
+            WHERE FOUND AND task = _id AND position = (SELECT max(position) FROM history WHERE task = _id);
         ELSE
             _outcome := coalesce(refusal(_task, _action, _seen_finished_at => NULL),
                                  apply_action(_task, _action, _payload => NULL));

@@ -190,7 +190,7 @@ BEGIN
             settled_lease = tasks.lease, settled_as = 'succeeded',
             lease = NULL, lease_until = NULL, failing_since = NULL,
             -- As in `finish`, a requeued task is never pruned.
-            prunable_bytes = CASE WHEN requeues = 0 AND retention_ms > 0
+            prunable_bytes = CASE WHEN requeues = 0 AND has_default_retention(tasks)
                                   THEN prunable_size(tasks, _results[ordinality]) END
         FROM jsonb_populate_recordset(NULL::settlement, _settlements) WITH ORDINALITY AS own, LATERAL (
             SELECT ctid FROM tasks

@@ -70,19 +70,14 @@ BEGIN
     RETURN jsonb_build_object('enqueued', _ids);
 END $$;
 
--- Returns the indexes, from 0, of the calls whose idempotency key is known to be taken with other arguments.
-CREATE FUNCTION differing_calls(_queue queues, _calls jsonb) RETURNS bigint[] LANGUAGE plpgsql AS $$
+-- Returns the first call that has a `KeyConflict` with a task that the transaction can see, with its index from 0.
+CREATE FUNCTION refusal_of_keys(_queue queues, _calls jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 BEGIN
-    RETURN ARRAY(
-        SELECT ordinality - 1 FROM jsonb_populate_recordset(NULL::call, _calls) WITH ORDINALITY AS call
-        WHERE call.payload_hash <> coalesce(
-            (SELECT task.payload_hash
-             FROM owner_of(_queue.id, '{idempotency}', call.idempotency_key, call.name) AS own,
-                  task_with_id(id_of(own)) AS task),
-            (SELECT (body -> 'payload_hash')::bigint FROM requests
-             WHERE current_setting('transaction_isolation') <> 'serializable'
-               AND (idempotency_key, kind) = (call.idempotency_key, 'enqueue')
-               AND queue = _queue.name AND body ->> 'name' = call.name LIMIT 1)));
+    RETURN jsonb_build_object('index', ordinality - 1, 'owner', own, 'conflict', conflict)
+    FROM jsonb_array_elements(_calls) WITH ORDINALITY, jsonb_populate_record(NULL::call, value) AS call,
+         owner_of(_queue.id, '{idempotency}', call.idempotency_key, call.name) AS own, task_with_id(id_of(own)) AS task,
+         conflict_of_repeat(call, task.status, task.payload_hash) AS conflict
+    WHERE conflict IS NOT NULL ORDER BY ordinality LIMIT 1;
 END $$;
 
 -- Returns a `SignalOutcome` if the workflow cannot receive a signal. A request may be applied at any moment, so after
@@ -223,9 +218,10 @@ BEGIN
                          jsonb_build_object('now', to_millis(clock()))) THEN
         RETURN '{"expires_first": true}';
     ELSIF _request ? 'calls' THEN
-        RETURN submit_calls(_queue, _request -> 'calls') || jsonb_build_object(
-            'differing', CASE WHEN _request @? '$.calls[*].idempotency_key'
-                              THEN differing_calls(_queue, _request -> 'calls') ELSE '{}' END);
+        -- Programs of format 2 require the field `differing`.
+        RETURN coalesce(
+            CASE WHEN _request @? '$.calls[*].idempotency_key' THEN refusal_of_keys(_queue, _request -> 'calls') END,
+            submit_calls(_queue, _request -> 'calls') || '{"differing": []}');
     ELSIF _request ? 'lease' THEN
         PERFORM submit_completion(_queue, jsonb_populate_record(NULL::lease, _request -> 'lease'), _payload);
         RETURN 'null';

@@ -156,6 +156,10 @@ BEGIN
         UNION ALL SELECT octet_length(entry) FROM history WHERE task = _task) AS details (bytes);
 END $$;
 
+CREATE FUNCTION has_default_retention(_task tasks) RETURNS boolean IMMUTABLE
+RETURN _task.retention_ms = 3600000
+    OR _task.retention_ms = 86400000 AND (_task.idempotency_key IS NOT NULL OR _task.unique_key IS NOT NULL);
+
 -- Returns how many bytes `prune` can free, or NULL if that is no more than a small payload. See `AdminStore::prune`.
 CREATE FUNCTION prunable_size(_task tasks, _result bytea) RETURNS bigint STABLE
 RETURN nullif(greatest(
@@ -196,7 +200,7 @@ BEGIN
         -- From the end of its own retention on, workers check whether its workflow still needs it.
         UPDATE parents SET check_at = _task.delete_at WHERE task = _task.id;
         _task.delete_at := greatest(_task.delete_at, _task.finished_at + dead_letter_retention());
-    ELSIF _task.requeues = 0 AND _task.retention_ms > 0 THEN
+    ELSIF _task.requeues = 0 AND has_default_retention(_task) THEN
         -- A requeued task is never pruned, because a workflow may need it. See `AdminStore::prune`.
         _task.prunable_bytes := prunable_size(_task, _task.result);
     END IF;

@@ -1,6 +1,8 @@
 -- Changes the functions and types of earlier formats that cannot be replaced in place. This is part of install.sql,
 -- which creates the current ones right afterwards.
 
+DROP FUNCTION IF EXISTS differing_calls;
+
 -- Format 1, whose programs the first step has shut out.
 IF _installed = 1 AND oldest_version() > 1 THEN
     ALTER TYPE action ADD ATTRIBUTE max_crashes bigint, ADD ATTRIBUTE ttl_ms bigint, ADD ATTRIBUTE retention_ms bigint,

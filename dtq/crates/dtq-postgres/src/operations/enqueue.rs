@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use dtq_core::internal::canonical;
-use dtq_core::store::{EnqueueOutcome, QueueFull, Refusal, Result};
+use dtq_core::store::{EnqueueOutcome, KeyConflict, QueueFull, Refusal, Result};
 use dtq_core::types::{NewTask, Policy, Priority, QueueName, TaskId, Timestamp, UniqueMode, stored_secrets};
 use serde::Deserialize;
 use serde_json::Value;
@@ -15,7 +15,7 @@ use crate::json::{merge, millis, object};
 #[serde(untagged)]
 pub(super) enum Outcome {
     New(TaskId),
-    Duplicate { owner: TaskId, other_arguments: bool, in_progress: bool },
+    Duplicate { owner: TaskId, other_arguments: bool, in_progress: bool, conflict: Option<KeyConflict> },
     Full { depth: u64, limit: u32 },
     WouldOvertake,
 }
@@ -46,11 +46,8 @@ impl Outcome {
     pub(super) fn in_queue(self, queue: &QueueName) -> EnqueueOutcome {
         match self {
             Self::New(id) => EnqueueOutcome::New(id),
-            Self::Duplicate { owner: id, other_arguments, in_progress: false } => {
-                EnqueueOutcome::Existing { id, other_arguments }
-            }
-            Self::Duplicate { owner: id, other_arguments, in_progress: true } => {
-                EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments })
+            Self::Duplicate { owner, other_arguments, in_progress, conflict } => {
+                EnqueueOutcome::of_key(owner, other_arguments, in_progress, conflict)
             }
             Self::WouldOvertake => EnqueueOutcome::Refused(Refusal::WouldOvertake),
             Self::Full { depth, limit } => {

@@ -8,8 +8,8 @@ use async_trait::async_trait;
 use dtq_core::internal::{boxed, lock};
 use dtq_core::store::remote::{action_fields, audit, cancel_reason, encode_entry, without_nulls};
 use dtq_core::store::{
-    ChangeRefusal, HistoryEntry, QueueFull, Result, Selection, SignalOutcome, TaskAction, TransactionOutcome,
-    TransactionRequest, TransactionStore,
+    ChangeRefusal, HistoryEntry, KeyConflict, QueueFull, Result, Selection, SignalOutcome, TaskAction,
+    TransactionOutcome, TransactionRequest, TransactionStore,
 };
 use dtq_core::types::{Actor, Lease, NewTask, QueueName, TaskId};
 use serde::Deserialize;
@@ -28,7 +28,8 @@ const LOOKUP_PAUSE: Duration = Duration::from_secs(10);
 #[serde(untagged)]
 enum Reply {
     Accepted,
-    Enqueued { enqueued: Vec<TaskId>, differing: Vec<usize> },
+    Enqueued { enqueued: Vec<TaskId> },
+    KeyConflict { index: usize, owner: TaskId, conflict: KeyConflict },
     Full { full: Depth },
     ExpiresFirst { expires_first: IgnoredAny },
     Unchangeable { unchangeable: ChangeRefusal },
@@ -108,7 +109,8 @@ impl TransactionStore for PostgresStore {
     fn outcome(&self, queue: &QueueName, reply: &str) -> Result<TransactionOutcome> {
         Ok(match json::decode(reply).map_err(|error| self.corrupt("submit", error))? {
             Reply::Accepted => TransactionOutcome::Accepted,
-            Reply::Enqueued { enqueued, differing } => TransactionOutcome::Enqueued { ids: enqueued, differing },
+            Reply::Enqueued { enqueued } => TransactionOutcome::Enqueued(enqueued),
+            Reply::KeyConflict { index, owner, conflict } => TransactionOutcome::KeyConflict(index, owner, conflict),
             Reply::ExpiresFirst { expires_first: IgnoredAny } => TransactionOutcome::ExpiresFirst,
             Reply::Full { full: Depth { depth, limit } } => {
                 TransactionOutcome::Full(QueueFull { queue: queue.clone(), depth, limit })

@@ -21,11 +21,12 @@ local function due_time(q, how, from)
   return nil
 end
 
--- Returns the reply for an existing task: `<word> <id>`, or `<word>_other <id>` if that task has other arguments.
+-- Returns the reply for an existing task: `<word> <id>`, or `<word>_other <id>` if that task has other arguments. Also
+-- returns whether it has.
 local function existing(word, owner, payload, options, id)
   local is_other = owner and not tasks.has_payload(owner, payload, options)
   if is_other then word = word .. '_other' end
-  return word .. ' ' .. id
+  return word .. ' ' .. id, is_other
 end
 
 -- Returns the reply if a call is merged into another task. Otherwise returns nil, and true if that task needs a
@@ -45,9 +46,11 @@ end
 function create.duplicate(q, name, payload, options)
   local task = options.idempotency_key and keys.find(q, name, options.idempotency_key)
   if not task then return nil end
-  if task.ended then return existing('existing', task, payload, options, task.id) end
-  workflows.join(q, task, options)
-  return existing('in_progress', task, payload, options, task.id)
+  if not task.ended then workflows.join(q, task, options) end
+  local reply, is_other = existing(task.ended and 'existing' or 'in_progress', task, payload, options, task.id)
+  if options.merges then return reply end
+  if task.ended and task.status ~= 'succeeded' then return reply .. ' ' .. task.status end
+  return is_other and reply .. ' other_arguments' or reply
 end
 
 -- Returns whether a task will end as cancelled. A dropped step does not count, because a call that joins it revives it.
@@ -60,13 +63,14 @@ local function unique_conflict(q, name, payload, options)
   local owner, id = keys.unique_owner(q, name, options)
   if not id then return nil end
   -- A finished task keeps the key until its `unique_period` ends.
-  if not owner then return existing('existing', tasks.find(q, id), payload, options, id) end
+  if not owner then return (existing('existing', tasks.find(q, id), payload, options, id)) end
 
   local is_cancelled = is_being_cancelled(q, owner)
   -- A task that is being cancelled gives up its key, but a workflow keeps it while it cleans up.
   if is_cancelled and not tasks.is_started_workflow(owner) then return nil end
   workflows.join(q, owner, options)
-  return existing(is_cancelled and 'in_progress' or 'existing', owner, payload, options, id)
+  local reply = existing('existing', owner, payload, options, id)
+  return is_cancelled and reply .. ' being_cancelled' or reply
 end
 
 -- Returns the reply if the new task is merged into another one, or if another one has its unique key. Otherwise returns

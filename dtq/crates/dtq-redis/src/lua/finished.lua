@@ -27,6 +27,7 @@ local OVERHEAD = 64
 
 -- As in Rust.
 local SMALL_PAYLOAD = 256
+local DEFAULT_KEEP = 86400000
 local PRUNED_RESULT = '{"$pruned":true}'
 
 local finished = {}
@@ -41,6 +42,10 @@ local function has_key(task) return task.options.idempotency_key or task.options
 -- child workflow that did not succeed.
 local function is_prunable(task, status)
   return status ~= 'dead_lettered' and not task.options.requeued and not tasks.is_kept_step(task, status)
+end
+
+local function has_default_retention(task, retention)
+  return retention == tasks.RETENTION or has_key(task) and retention == DEFAULT_KEEP
 end
 
 -- Returns how many bytes pruning frees. `size`: the length of the record.
@@ -94,14 +99,18 @@ end
 function finished.add(q, task, status, retention, size, result)
   if retention == 0 or status == 'dead_lettered' then return end
   local bytes = 0
-  if is_prunable(task, status) then bytes = prunable_size(q, task, size, result) end
+  if is_prunable(task, status) and has_default_retention(task, retention) then
+    bytes = prunable_size(q, task, size, result)
+  end
   local key = bytes > 0 and prunable_key(q, status) or unprunable_key(q, status)
   add(q, key, q.now + retention, { task.id }, bytes)
 end
 
 -- Like `add`, for tasks without keys that succeeded and are kept. `size`: the total length of their records.
 function finished.add_simple(q, ids, retention, size)
-  add(q, prunable_key(q, 'succeeded'), q.now + retention, { unpack(ids) }, size + #ids * OVERHEAD)
+  local bytes = retention == tasks.RETENTION and size + #ids * OVERHEAD or 0
+  local key = bytes > 0 and prunable_key(q, 'succeeded') or unprunable_key(q, 'succeeded')
+  add(q, key, q.now + retention, { unpack(ids) }, bytes)
 end
 
 -- Removes a batch from a set. Returns its size in bytes.

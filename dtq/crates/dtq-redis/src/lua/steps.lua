@@ -99,7 +99,7 @@ local function create_step(q, call, step, how)
   local reply, is_new = create_task(q, call)
   if is_new then return own(q, reply) end
 
-  local word, id = string.match(reply, '^(%S+) (%S+)$')
+  local word, id = string.match(reply, '^(%S+) (%S+)')
   local owner = tasks.find(q, id)
   if not owner then return refuse(q, step, id, 'owns its unique key, and its record is deleted') end
   local kind = call.options.step_kind
@@ -119,7 +119,7 @@ end
 -- `step`: the one that ends if the call is refused, or nil if it has no idempotency key.
 local function create_detached(q, call, step)
   local duplicate = step and create.duplicate(q, call.name, call.payload, call.options)
-  local other = duplicate and string.match(duplicate, '_other (%S+)$')
+  local other = duplicate and string.match(duplicate, '_other (%S+)')
   if other then return step, refuse(q, step, other, OTHER_ARGUMENTS) end
   create_task(q, call)
 end

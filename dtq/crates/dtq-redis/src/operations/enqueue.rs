@@ -183,14 +183,18 @@ pub(super) fn read(queue: &QueueName, text: &str) -> Option<EnqueueOutcome> {
         let full = QueueFull { queue: queue.clone(), depth: depth.parse().ok()?, limit: limit.parse().ok()? };
         return Some(EnqueueOutcome::Refused(Refusal::Full(full)));
     }
-    let id = task_format::task_id(queue, rest)?;
+    let (id, conflict) = match rest.split_once(' ') {
+        Some((id, conflict)) => (id, Some(serde_json::from_value(conflict.into()).ok()?)),
+        None => (rest, None),
+    };
     let (word, other_arguments) = match word.strip_suffix("_other") {
         Some(word) => (word, true),
         None => (word, false),
     };
-    Some(match word {
-        "existing" => EnqueueOutcome::Existing { id, other_arguments },
-        "in_progress" => EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments }),
+    let is_in_progress = match word {
+        "existing" => false,
+        "in_progress" => true,
         _ => return None,
-    })
+    };
+    Some(EnqueueOutcome::of_key(task_format::task_id(queue, id)?, other_arguments, is_in_progress, conflict))
 }

@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 
 use crate::client::Client;
 use crate::registry::definition::Definition;
-use crate::registry::{payload_check, unknown_fields};
+use crate::registry::payload_check;
 
 type Arguments<'a> = BTreeMap<String, &'a RawValue>;
 
@@ -68,7 +68,6 @@ pub(super) fn merge_secrets(
     let Some(signature) = &definition.signature else {
         return definition.reject_plain_secrets(&changed).map(|()| payload);
     };
-    client.with_secrets(|| unknown_fields::reject(signature, &payload))?;
     if stored_secrets::any(stored) {
         client.with_secrets(|| signature.reencode(&payload))
     } else {

@@ -7,9 +7,9 @@ use dtq_core::types::{NewTask, stored_secrets};
 
 use crate::client::overrides::Overrides;
 use crate::client::{Client, EnqueueError};
+use crate::registry::Keys;
 use crate::registry::definition::Definition;
 use crate::registry::payload_check::{self, PayloadError};
-use crate::registry::{Keys, unknown_fields};
 
 /// The arguments in messages about a task whose arguments are unknown.
 pub const EXAMPLE: &str = r#"{"order": 17}"#;
@@ -80,11 +80,6 @@ impl Definition {
     pub fn resolve(&self, client: &Client, call: NamedCall) -> Result<NewTask, CallError> {
         let NamedCall { task: name, payload, overrides } = call;
         self.check_payload(payload.as_bytes())?;
-        if let Some(own) = &self.signature {
-            client
-                .with_secrets(|| unknown_fields::reject(own, payload.as_bytes()))
-                .map_err(PayloadError::Undecodable)?;
-        }
         let payload = self.protect_secrets(client, payload.into());
         let payload = payload.map_err(|detail| EnqueueError::Unencodable { task: name.clone(), detail })?;
         let built = match &self.signature {

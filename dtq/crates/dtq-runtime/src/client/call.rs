@@ -15,13 +15,13 @@ use super::defaults::Purpose;
 use super::overrides::Overrides;
 use super::payloads::Payloads;
 use super::request::{Reply, Request, enqueue, handles, into_handle, into_handles};
-use super::{Client, Encoder, EnqueueError, Handle, current};
-use crate::context::Context;
+use super::{Client, Encoder, EnqueueError, Handle, current, replies};
+use crate::context::{self, Context};
 use crate::task::arguments::Fields;
 use crate::task::config::Config;
 use crate::task::definition::{Task, TaskDef};
 use crate::task::erased::{ArgumentList, Arguments};
-use crate::task::keys::Keys;
+use crate::task::keys::{Keys, key_from_payload};
 
 /// Everything about a call except its arguments. The work of a call is done here, so that all tasks share its code.
 #[derive(Debug, Clone)]
@@ -126,7 +126,23 @@ impl Options {
     pub(super) fn encode(&self, encoder: &Encoder, calls: OneOrMany<'_>) -> Result<Vec<NewTask>, EnqueueError> {
         let mut tasks = encoder.with_secrets(|| self.tasks_of(calls, encoder.limits.max_payload))?;
         encoder.prepare(&mut tasks)?;
+        if tasks.iter().any(|task| self.has_key_of_caller(task)) {
+            return Err(replies::own_key(self.def.name.to_owned()));
+        }
         Ok(tasks)
+    }
+
+    /// Returns true if the running task would skip a call. For a transaction or an outbox, the store finds that too
+    /// late to refuse it.
+    fn has_key_of_caller(&self, task: &NewTask) -> bool {
+        let Some(unique) = task.unique.as_ref().filter(|unique| unique.mode == UniqueMode::UntilFinished) else {
+            return false;
+        };
+        let Some((template, ctx)) = self.def.unique.zip(context::current::get()) else { return false };
+        let has_completed = ctx.completion().is_some_and(|completion| completion.latest_result().is_some());
+        ctx.task() == self.def.name
+            && !has_completed
+            && key_from_payload(template, ctx.payload()).as_ref() == Some(&unique.key)
     }
 
     /// Checks a call that is passed to something with its own client.
@@ -250,10 +266,13 @@ macro_rules! option_methods {
 
         /// Sets the idempotency key, so that repeating the call does not create a second task.
         ///
-        /// While the key's task is unfinished, a repeated call fails with [`EnqueueError::InProgress`]. Afterwards it
-        /// returns a handle to that task, for 24 hours by default. Pass a string of 1 to 512 bytes, or an
-        /// [`Idempotency`] to change that time. Keys are scoped to the queue and the task name. This overrides the
-        /// task's `idempotency_key` option. The enqueue fails if the task has `aliases`.
+        /// While the key's task is unfinished, a repeated call fails with [`EnqueueError::InProgress`]. After its
+        /// success, the call returns a handle to it, for 24 hours by default. Any other call with the key fails with
+        /// [`EnqueueError::OtherArguments`] or [`EnqueueError::NotSucceeded`].
+        ///
+        /// Pass a string of 1 to 512 bytes, or an [`Idempotency`] to change that time. Keys are scoped to the queue and
+        /// the task name. This overrides the task's `idempotency_key` option. The enqueue fails if the task has
+        /// `aliases`.
         pub fn idempotency_key(mut self, key: impl Into<Idempotency>) -> Self {
             self.options.overrides.keys.idempotency = Some(key.into());
             self
@@ -346,7 +365,9 @@ macro_rules! option_methods {
 ///   has been stored, and enqueuing it again creates a duplicate unless it has an [idempotency
 ///   key](Call::idempotency_key).
 /// - [`QueueFull`](EnqueueError::QueueFull) if the queue has reached its depth limit.
-/// - [`InProgress`](EnqueueError::InProgress) if another task owns the call's key.
+/// - [`InProgress`](EnqueueError::InProgress) if the same call has an unfinished task, and
+///   [`OtherArguments`](EnqueueError::OtherArguments), [`NotSucceeded`](EnqueueError::NotSucceeded) or
+///   [`BeingCancelled`](EnqueueError::BeingCancelled) if the task with its key will not do its work.
 /// - Another variant if the call is invalid, for example because it exceeds the [`ClientLimits`](crate::ClientLimits).
 ///   Nothing was sent.
 ///

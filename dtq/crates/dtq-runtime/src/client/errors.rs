@@ -8,9 +8,9 @@ use dtq_core::types::{DatabaseError, ErrorKind, Failure, NameError, QueueName, S
 
 /// The error returned when a task cannot be enqueued.
 ///
-/// [`Store`](Self::Store), [`InProgress`](Self::InProgress) and
-/// [`QueueFull`](Self::QueueFull) come from the store, and [`Database`](Self::Database) comes from the application's
-/// database. Every other variant means that the call is invalid and nothing was sent.
+/// [`Store`](Self::Store), [`QueueFull`](Self::QueueFull) and the variants with the `id` of another task come from the
+/// store, and [`Database`](Self::Database) comes from the application's database. Every other variant means that the
+/// call is invalid and nothing was stored.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum EnqueueError {
@@ -109,10 +109,51 @@ pub enum EnqueueError {
         /// call.
         enqueued: Arc<[TaskId]>,
     },
-    /// The task with this idempotency key is not finished.
-    ///
-    /// A call that would be [skipped](dtq_core::types::UniqueMode) gets this error too, if a started workflow has its
-    /// unique key and is being cancelled.
+    /// The idempotency key belongs to a task with other arguments. This call will not run.
+    #[error(
+        "task {task:?}: the key {key:?} belongs to task {id}, which has other arguments; give a different call a \
+         different key"
+    )]
+    #[non_exhaustive]
+    OtherArguments {
+        /// The task that was to be enqueued.
+        task: String,
+        /// The key.
+        key: String,
+        /// The task that has the key.
+        id: TaskId,
+    },
+    /// The task with this idempotency key has failed, expired or been cancelled. This call will not run.
+    #[error(
+        "task {task:?}: the key {key:?} belongs to task {id}, which has ended as {status}; requeue that task, or give \
+         the call a new key with `.idempotency_key(..)`"
+    )]
+    #[non_exhaustive]
+    NotSucceeded {
+        /// The task that was to be enqueued.
+        task: String,
+        /// The key.
+        key: String,
+        /// The task that has the key.
+        id: TaskId,
+        /// Its final status.
+        status: Status,
+    },
+    /// The call would be [skipped](dtq_core::types::UniqueMode), but the workflow with its unique key is being
+    /// cancelled.
+    #[error(
+        "task {task:?}: the key {key:?} belongs to workflow {id}, which is being cancelled; try again when it has ended"
+    )]
+    #[non_exhaustive]
+    BeingCancelled {
+        /// The task that was to be enqueued.
+        task: String,
+        /// The key.
+        key: String,
+        /// The workflow that has the key.
+        id: TaskId,
+    },
+    /// An earlier call with this idempotency key and the same arguments has created a task, which is not finished.
     #[error(
         "task {task:?}: the key {key:?} is in use by task {id}, which has not finished; if that is the task \
          you want, treat this error as success, or else wait for it or use another key"

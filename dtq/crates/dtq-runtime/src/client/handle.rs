@@ -101,12 +101,10 @@ impl<T> Handle<T> {
         !self.created
     }
 
-    /// Returns true if the call found an existing task with the same key but different arguments.
+    /// Returns true if the call was [skipped](dtq_core::types::UniqueMode), and the task with its unique key has
+    /// different arguments. The client has then logged a warning.
     ///
-    /// The call's own arguments were discarded, and the client has logged a warning. This is false for a merged call.
-    ///
-    /// A call in a transaction knows this only of an idempotency key that the transaction can see. Any other difference
-    /// shows after the commit, and is logged by the process that applies the call.
+    /// A call in a transaction does not know this. The process that applies it after the commit logs the difference.
     pub fn payload_differs(&self) -> bool {
         self.other_arguments
     }

@@ -25,7 +25,7 @@ pub(crate) mod outbox_calls;
 pub mod overrides;
 mod payloads;
 mod queue;
-mod replies;
+pub(crate) mod replies;
 mod report_reader;
 mod request;
 pub(crate) mod schedules;
@@ -239,7 +239,7 @@ impl Client {
             inner: Arc::new(Inner { store, batcher, watch, recorder, url: OnceLock::new() }),
             actor: actor::default(),
             handler: None,
-            encoder: Encoder::new(KeyRing::empty()),
+            encoder: Encoder::new(KeyRing::unencrypted()),
         }
     }
 

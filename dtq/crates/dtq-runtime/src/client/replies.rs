@@ -3,27 +3,47 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use dtq_core::store::{EnqueueOutcome, QueueFull, Refusal, StoreError};
+use dtq_core::store::{EnqueueOutcome, KeyConflict, QueueFull, Refusal, StoreError};
 use dtq_core::types::{NewTask, TaskId};
 
 use super::errors::EnqueueError;
 use super::{Client, Handle};
+use crate::context::current;
 
-/// The name and the key of a task, for error messages.
+/// The name and the keys of a task, for error messages.
 #[derive(Clone, Default)]
-pub(super) struct Named {
+pub(crate) struct Named {
     task: String,
-    key: String,
+    idempotency_key: String,
+    unique_key: String,
+}
+
+impl Named {
+    pub(crate) fn conflict(self, id: TaskId, conflict: KeyConflict) -> EnqueueError {
+        let Self { task, idempotency_key: key, unique_key } = self;
+        match conflict {
+            KeyConflict::OtherArguments => EnqueueError::OtherArguments { task, key, id },
+            KeyConflict::Ended(status) => EnqueueError::NotSucceeded { task, key, id, status },
+            KeyConflict::BeingCancelled => EnqueueError::BeingCancelled { task, key: unique_key, id },
+        }
+    }
 }
 
 /// Returns an empty list when no task has a key, so that none can be refused for its key.
-pub(super) fn names_of(tasks: &[NewTask]) -> Vec<Named> {
-    let named = |task: &NewTask| {
-        let idempotency_key = task.idempotency.as_ref().map(|idempotency| &idempotency.key);
-        let key = idempotency_key.or(task.unique.as_ref().map(|unique| &unique.key));
-        Named { task: task.task.clone(), key: key.cloned().unwrap_or_default() }
+pub(crate) fn names_of(tasks: &[NewTask]) -> Vec<Named> {
+    let named = |task: &NewTask| Named {
+        task: task.task.clone(),
+        idempotency_key: task.idempotency.as_ref().map(|idempotency| idempotency.key.clone()).unwrap_or_default(),
+        unique_key: task.unique.as_ref().map(|unique| unique.key.clone()).unwrap_or_default(),
     };
     if tasks.iter().any(NewTask::has_keys) { tasks.iter().map(named).collect() } else { Vec::new() }
+}
+
+/// Returns the error for a task that enqueues itself with a key that it still owns.
+pub(super) fn own_key(task: String) -> EnqueueError {
+    let rule = "the running task owns this key, so the call would be skipped: to run again, return \
+                `TaskError::snooze(delay)`, or use `unique` without `until` or `period`";
+    EnqueueError::Invalid { task, option: "key", rule }
 }
 
 /// Returns a handle or an error for each reply, in order.
@@ -36,17 +56,17 @@ pub(super) fn into_results(
     let refused = replies.iter().any(|reply| matches!(reply, EnqueueOutcome::Refused(_)));
     let stored: Arc<[TaskId]> = if refused { replies.iter().filter_map(stored).collect() } else { Arc::default() };
     let known: HashSet<&TaskId> = stored.iter().collect();
+    let named = |index: usize| -> Named { names.get(index).cloned().unwrap_or_default() };
+    let is_caller = |id: &TaskId| current::get().is_some_and(|ctx| ctx.task_id() == id);
     let results = replies.into_iter().enumerate().map(|(index, reply)| match reply {
+        _ if reply.key_owner().is_some_and(|(id, _)| is_caller(id)) => Err(own_key(named(index).task)),
         EnqueueOutcome::New(id) => Ok(Handle::created(client.clone(), id)),
         EnqueueOutcome::Existing { id, other_arguments } => Ok(Handle::existing(client.clone(), id, other_arguments)),
         // Two tasks of one call with the same idempotency key are one task, not an error.
         EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments }) if known.contains(&id) => {
             Ok(Handle::existing(client.clone(), id, other_arguments))
         }
-        EnqueueOutcome::Refused(refusal) => {
-            let named = names.get(index).cloned().unwrap_or_default();
-            Err(error(client, refusal, named, &stored))
-        }
+        EnqueueOutcome::Refused(refusal) => Err(error(client, refusal, named(index), &stored)),
     });
     results.collect()
 }
@@ -59,9 +79,9 @@ fn stored(reply: &EnqueueOutcome) -> Option<TaskId> {
 }
 
 fn error(client: &Client, refusal: Refusal, named: Named, stored: &Arc<[TaskId]>) -> EnqueueError {
-    let Named { task, key } = named;
     match refusal {
-        Refusal::InProgress { id, .. } => EnqueueError::InProgress { task, key, id },
+        Refusal::Key { id, conflict, .. } => named.conflict(id, conflict),
+        Refusal::InProgress { id, .. } => EnqueueError::InProgress { task: named.task, key: named.idempotency_key, id },
         Refusal::Full(QueueFull { queue, depth, limit }) => {
             EnqueueError::QueueFull { queue, depth, limit, enqueued: stored.clone() }
         }

@@ -97,7 +97,7 @@ impl NewSchedule {
     pub fn new<T: Task>(name: &str, recurrence: Recurrence, call: &Call<T>) -> Result<Self, ScheduleError> {
         let encode: &dyn Fn() -> _ = &|| call.new_task(usize::MAX);
         // No key is needed, because a task with a secret is rejected.
-        let task = KEY_RING.sync_scope(KeyRing::empty(), encode)?;
+        let task = KEY_RING.sync_scope(KeyRing::unencrypted(), encode)?;
         check_queue(&task, T::DEF.queue)?;
         if call.options.deadline.is_some() {
             let rule = "the runs of a schedule come after this deadline: remove it, or set a `ttl`";

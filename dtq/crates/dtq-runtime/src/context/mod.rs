@@ -15,12 +15,13 @@ use std::future::Future;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use bytes::Bytes;
 use completion::Completion;
 use dtq_core::store::{Result as StoreResult, Store};
 use dtq_core::types::task_error::{ClassifiedError, IntoTaskError, TaskError};
 use dtq_core::types::{Delivery, Lease, Metadata, Policy, Priority, QueueName, TaskId, Timestamp};
 use inline::InlineAttempt;
-use once::{OnceFuture, OnceResults, OnceStore, OnceValue};
+use once::{OnceFuture, OnceResults, OnceStore, OnceValue, Scope};
 use progress::{Reporting, SendResult};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -65,6 +66,8 @@ pub struct Context {
 
 struct Inner {
     task: &'static str,
+    aliases: &'static [&'static str],
+    payload: Bytes,
     lease: Lease,
     protects_steps: bool,
     step_deadline: Option<Timestamp>,
@@ -97,6 +100,7 @@ impl Context {
     #[allow(clippy::too_many_arguments, reason = "the worker has one call")]
     pub(crate) fn of(
         task: &'static str,
+        aliases: &'static [&'static str],
         delivery: &Delivery,
         cancellation: CancellationToken,
         states: Arc<States>,
@@ -109,6 +113,8 @@ impl Context {
         let time_left = delivery.expires_at.map(|end| end.since(delivery.claimed_at));
         let inner = Inner {
             task,
+            aliases,
+            payload: delivery.payload.clone(),
             lease: delivery.lease.clone(),
             protects_steps: delivery.protects_steps,
             step_deadline: delivery.step_deadline,
@@ -138,6 +144,8 @@ impl Context {
         let task_id = TaskId::new(QueueName::default(), Priority::default(), 0, fastrand::u64(..));
         let inner = Inner {
             task: "detached",
+            aliases: &[],
+            payload: Bytes::new(),
             lease: Lease { task_id, attempt: 1, token: String::new(), grant: 0 },
             protects_steps: false,
             step_deadline: None,
@@ -343,8 +351,8 @@ impl Context {
 
     /// Runs `work` and stores its result, or returns the result that is already stored for this key.
     ///
-    /// Use it for a side effect that a retry must not repeat. All attempts and all tasks of a queue share the same
-    /// keys.
+    /// Use it for a side effect that a retry must not repeat. A key belongs to the task function: all its tasks
+    /// in a queue share it, and another function can use the same key for other work.
     ///
     /// The result is stored for `ttl`, after the attempt's reports are [flushed](Self::flush). An error is not stored,
     /// so the next attempt runs `work` again.
@@ -393,7 +401,39 @@ impl Context {
         F: Future<Output = Result<T, E>> + Send + 'a,
     {
         let Inner { once, lease, reporting, .. } = &*self.owner().inner;
-        Box::pin(once.once(lease, reporting, key.into(), ttl, work))
+        Box::pin(once.once(
+            lease,
+            reporting,
+            Scope::Function(self.inner.task, self.inner.aliases),
+            key.into(),
+            ttl,
+            work,
+        ))
+    }
+
+    /// Like [`Context::once`], for work that several task functions may do. All calls of this method in a queue share
+    /// the same keys.
+    ///
+    /// # Errors
+    /// See [`Context::once`].
+    pub fn once_shared<'a, T, E, F>(
+        &'a self,
+        key: impl Into<String>,
+        ttl: Duration,
+        work: impl FnOnce() -> F + Send + 'a,
+    ) -> OnceFuture<'a, T>
+    where
+        T: OnceValue + Send + 'a,
+        E: IntoTaskError + 'a,
+        F: Future<Output = Result<T, E>> + Send + 'a,
+    {
+        let Inner { once, lease, reporting, .. } = &*self.owner().inner;
+        Box::pin(once.once(lease, reporting, Scope::Queue, key.into(), ttl, work))
+    }
+
+    /// Returns the encoded arguments.
+    pub(crate) fn payload(&self) -> &[u8] {
+        &self.inner.payload
     }
 
     /// Prepares this context for a second call of the function, as the attempt with this number.

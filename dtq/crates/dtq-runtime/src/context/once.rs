@@ -71,6 +71,32 @@ impl<T: Serialize + DeserializeOwned> OnceValue for T {
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
+/// The start of each stored key, which its scope and a slash follow. Task names contain no slash.
+const KEY_PREFIX: &str = "dtq-once:";
+
+/// The tasks that share the keys of `once`.
+#[derive(Clone, Copy)]
+pub(crate) enum Scope {
+    /// Those of one function, under its name and its aliases.
+    Function(&'static str, &'static [&'static str]),
+    /// All of a queue.
+    Queue,
+}
+
+impl Scope {
+    fn request(self, lease: &Lease, key: &str) -> BeginOnceRequest {
+        let (name, aliases) = match self {
+            Self::Function(name, aliases) => (name, aliases),
+            Self::Queue => ("", &[][..]),
+        };
+        let stored = |name: &str| format!("{KEY_PREFIX}{name}/{key}");
+        // A result that was stored without a scope counts for every function, until it expires.
+        let unscoped = (!key.starts_with(KEY_PREFIX)).then(|| key.to_owned());
+        let aliases = aliases.iter().copied().map(stored).chain(unscoped).collect();
+        BeginOnceRequest { lease: lease.clone(), key: stored(name), aliases, run: fastrand::u64(..) }
+    }
+}
+
 /// What `once` needs from a worker.
 pub(crate) struct OnceStore {
     pub(crate) store: Arc<dyn Store>,
@@ -107,6 +133,7 @@ impl OnceResults {
         &self,
         lease: &Lease,
         reporting: &Reporting,
+        scope: Scope,
         key: String,
         ttl: Duration,
         work: impl FnOnce() -> F,
@@ -123,20 +150,19 @@ impl OnceResults {
             )));
         }
 
-        let key_lock = lock(&self.keys).entry(key.clone()).or_default().clone();
+        let request = scope.request(lease, &key);
+        let key_lock = lock(&self.keys).entry(request.key.clone()).or_default().clone();
         let mut local_result = key_lock.lock().await;
-        let request = BeginOnceRequest { lease: lease.clone(), key, run: fastrand::u64(..) };
         let found = match &self.store {
-            Some(store) => begin(store, &request).await?,
+            Some(store) => begin(store, &request, &key).await?,
             None => local_result.clone(),
         };
-        let BeginOnceRequest { lease, key, run } = request;
         if let Some(result) = found {
             let describe = |error| format!("the stored result of {key:?} has a different type: {error}");
             return decode_in_handler(|| T::from_stored(&result), describe);
         }
 
-        let release = EndOnceRequest { lease, key: key.clone(), run, done: None };
+        let release = EndOnceRequest { lease: request.lease, key: request.key, run: request.run, done: None };
         let mut guard = ReleaseOnDrop(self.store.as_ref().map(|own| (own.store.clone(), release.clone())));
         let work = work().map_err(IntoTaskError::into_task_error);
         let work = async {
@@ -166,7 +192,7 @@ impl OnceResults {
         // The error of the work is returned even if the lease is lost.
         let value = returned?;
         let is_stored = ended.map_err(TaskError::new)?;
-        if is_stored { Ok(value) } else { Err(lost(&end.key)) }
+        if is_stored { Ok(value) } else { Err(lost(&key)) }
     }
 }
 
@@ -183,7 +209,11 @@ impl Drop for ReleaseOnDrop {
 }
 
 /// Returns the stored result, or `None` if this attempt must run the work.
-async fn begin(once_store: &OnceStore, request: &BeginOnceRequest) -> Result<Option<Bytes>, ClassifiedError> {
+async fn begin(
+    once_store: &OnceStore,
+    request: &BeginOnceRequest,
+    key: &str,
+) -> Result<Option<Bytes>, ClassifiedError> {
     let OnceStore { store, key_waiters, .. } = once_store;
     let mut tries = 0;
     loop {
@@ -191,7 +221,7 @@ async fn begin(once_store: &OnceStore, request: &BeginOnceRequest) -> Result<Opt
         match state.map_err(TaskError::new)? {
             OnceState::Begun => return Ok(None),
             OnceState::Done(result) => return Ok(Some(result)),
-            OnceState::Lost => return Err(lost(&request.key)),
+            OnceState::Lost => return Err(lost(key)),
             // Another attempt runs the work. Wait until it ends or loses its lease.
             OnceState::Busy => key_waiters.track_future(pause(&mut tries)).await,
         }

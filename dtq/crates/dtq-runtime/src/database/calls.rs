@@ -14,7 +14,7 @@ use super::drivers::{BlockingTransaction, Transaction};
 use super::statement::{Connection, Statement, run, run_blocking};
 use crate::client::action_call::{DeferredAction, Targets};
 use crate::client::validation::{expires_first, has_valid_key_length};
-use crate::client::{ActionCall, Call, CallMany, Client, EnqueueError, Handle, enqueue_counts};
+use crate::client::{ActionCall, Call, CallMany, Client, EnqueueError, Handle, enqueue_counts, replies};
 use crate::task::definition::Task;
 use crate::workflow::signals::{EncodedSignal, signal_result};
 use crate::workflow::{SignalCall, SignalError};
@@ -24,13 +24,16 @@ impl<T: Task> Call<T> {
     /// Postgres database: see [`database`](crate::database). On a connection without a transaction, the call commits by
     /// itself.
     ///
-    /// Keys are checked at the commit. If another task has the key, the handle and its id lead to that task, and
+    /// Keys are checked at the commit. If the call is a duplicate, the handle and its id lead to the existing task, and
     /// [`Handle::merged_into`] says so. The delay and the time to live count from this call.
     ///
     /// # Errors
     /// Returns [`EnqueueError::Database`] if the store is elsewhere or the statement fails, and
     /// [`EnqueueError::QueueFull`] if the committed tasks have reached the depth limit. If the call is invalid, no
     /// statement is run.
+    ///
+    /// Returns [`EnqueueError::OtherArguments`] or [`EnqueueError::NotSucceeded`] if the transaction can see such a
+    /// task. If that shows only after the commit, the call becomes a dead letter.
     pub fn in_transaction<'a, M>(
         self,
         transaction: impl Transaction<M> + 'a,
@@ -81,24 +84,19 @@ fn enqueue(
     (client, tasks): (Client, Vec<NewTask>),
 ) -> Result<Statement<Vec<Handle<()>>, EnqueueError>, EnqueueError> {
     let Some(first) = tasks.first().cloned() else { return Ok(Statement::Unneeded(Vec::new())) };
-    let count = tasks.len();
+    let (count, names) = (tasks.len(), replies::names_of(&tasks));
     Statement::request(
         connection,
         client.store().clone(),
         first.queue.clone(),
         TransactionRequest::Enqueue(tasks),
         move |outcome| match outcome {
-            TransactionOutcome::Enqueued { ids, differing } if ids.len() == count => {
+            TransactionOutcome::Enqueued(ids) if ids.len() == count => {
                 enqueue_counts::add(&first, count);
-                let handle = |(index, id)| {
-                    let differs = differing.binary_search(&index).is_ok();
-                    if differs {
-                        Handle::existing(client.clone(), id, differs)
-                    } else {
-                        Handle::created(client.clone(), id)
-                    }
-                };
-                Ok(ids.into_iter().enumerate().map(handle).collect())
+                Ok(ids.into_iter().map(|id| Handle::created(client.clone(), id)).collect())
+            }
+            TransactionOutcome::KeyConflict(index, id, conflict) => {
+                Err(names.get(index).cloned().unwrap_or_default().conflict(id, conflict))
             }
             TransactionOutcome::Full(QueueFull { queue, depth, limit }) => {
                 Err(EnqueueError::QueueFull { queue, depth, limit, enqueued: Arc::default() })

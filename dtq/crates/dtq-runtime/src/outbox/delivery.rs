@@ -119,21 +119,13 @@ fn accept(
     match (&task, &outcome) {
         (_, RelayOutcome::NotApplied) => return Err(task.err().unwrap_or_default()),
         (Ok(task), RelayOutcome::Enqueue(EnqueueOutcome::New(_))) => enqueue_counts::add(task, 1),
-        (
-            Ok(task),
-            RelayOutcome::Enqueue(
-                EnqueueOutcome::Existing { id, other_arguments: true }
-                | EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments: true }),
-            ),
-        ) => {
+        (Ok(task), RelayOutcome::Enqueue(EnqueueOutcome::Refused(Refusal::Key { id, conflict, .. }))) => {
+            tracing::warn!(task = task.task, existing = %id, ?conflict,
+                "outbox row kept as a dead letter: its key belongs to another task");
+        }
+        (Ok(task), RelayOutcome::Enqueue(EnqueueOutcome::Existing { id, other_arguments: true })) => {
             tracing::warn!(task = task.task, existing = %id,
                 "outbox row skipped: a task with different arguments has its key");
-        }
-        (Ok(task), RelayOutcome::Enqueue(EnqueueOutcome::Refused(Refusal::InProgress { id, .. })))
-            if task.idempotency.is_none() =>
-        {
-            tracing::warn!(task = task.task, existing = %id,
-                "outbox row skipped: a cancelled workflow still has its key");
         }
         _ => {}
     }

@@ -7,7 +7,6 @@ pub mod payload_check;
 pub(crate) mod redaction;
 mod registration;
 pub mod signature;
-pub(crate) mod unknown_fields;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::panic::Location;

@@ -33,9 +33,17 @@ const MAX_ID_LEN: usize = 32;
 /// assert_eq!(format!("{key_ring:?}"), r#"KeyRing(["2027", "2026"])"#);
 /// # Ok::<(), dtq::KeyRingError>(())
 /// ```
-// `None` for a client without keys, which stores secrets unencrypted. Only `KeyRing::ambiguous` has an empty list.
 #[derive(Clone)]
-pub struct KeyRing(Option<Arc<[Key]>>);
+pub struct KeyRing(Keys);
+
+#[derive(Clone)]
+enum Keys {
+    /// Never empty.
+    Some(Arc<[Key]>),
+    Unencrypted,
+    /// Secrets are refused for this reason.
+    Refused(&'static str),
+}
 
 #[derive(Clone)]
 struct Key {
@@ -79,7 +87,7 @@ impl KeyRing {
     /// # Errors
     /// Returns [`KeyRingError::InvalidId`] unless the id has 1 to 32 ASCII letters, digits, `_`, `-` or `.`.
     pub fn new(id: &str, key: [u8; 32]) -> Result<Self, KeyRingError> {
-        Self::empty().with_key(id, key)
+        Self::unencrypted().with_key(id, key)
     }
 
     /// Adds a key that only decrypts: an old one, or one that other programs will soon encrypt with.
@@ -95,33 +103,45 @@ impl KeyRing {
             return Err(KeyRingError::DuplicateId(id.to_owned()));
         }
         let key = Key { id: id.to_owned(), cipher: Cipher::new(&key) };
-        Ok(Self(Some(self.keys().iter().cloned().chain([key]).collect())))
+        Ok(Self(Keys::Some(self.keys().iter().cloned().chain([key]).collect())))
     }
 
-    pub(crate) const fn empty() -> Self {
-        Self(None)
+    /// Creates a key ring without keys, which stores secrets only Base64-encoded. As text, it is `none`.
+    pub const fn unencrypted() -> Self {
+        Self(Keys::Unencrypted)
+    }
+
+    /// Returns the key ring of a program that has chosen none.
+    pub(crate) const fn missing() -> Self {
+        Self(Keys::Refused(
+            "a `Secret` needs an encryption key: enable dtq's `encryption` feature, and set DTQ_ENCRYPTION_KEYS=1:KEY \
+             in all your programs, with a KEY from `openssl rand -base64 32`; to store secrets readably, set \
+             DTQ_ENCRYPTION_KEYS=none",
+        ))
     }
 
     /// Returns a key ring that refuses all secrets, for a call that could belong to several clients.
-    pub(crate) fn ambiguous() -> Self {
-        Self(Some(Arc::new([])))
+    pub(crate) const fn ambiguous() -> Self {
+        Self(Keys::Refused(
+            "this process uses several stores, so a secret could get the wrong encryption key: name the client with \
+             `.on(&client)`",
+        ))
     }
 
     /// Reads the key ring from the environment. The error names the variable and the remedy.
     pub(crate) fn from_env() -> Result<Self, String> {
-        let Some(text) = std::env::var_os(KEYS_VARIABLE) else { return Ok(Self::empty()) };
+        let Some(text) = std::env::var_os(KEYS_VARIABLE) else { return Ok(Self::missing()) };
         // An empty value is an error, too. It is usually a variable that was not set, and must not turn encryption off.
         text.to_string_lossy().parse().map_err(|error| format!("{KEYS_VARIABLE} is invalid: {error}"))
     }
 
-    /// Returns true if secrets must be encrypted. An ambiguous ring also demands that, although it has no key to do it
-    /// with.
-    pub(crate) const fn has_keys(&self) -> bool {
-        self.0.is_some()
+    /// Returns true if it encrypts secrets.
+    pub(crate) fn has_keys(&self) -> bool {
+        !self.keys().is_empty()
     }
 
     fn keys(&self) -> &[Key] {
-        self.0.as_deref().unwrap_or_default()
+        if let Keys::Some(keys) = &self.0 { keys } else { &[] }
     }
 
     fn key(&self, id: &str) -> Option<&Key> {
@@ -130,16 +150,13 @@ impl KeyRing {
 
     /// Returns the stored text of a secret: `KEY_ID:BASE64`. The id is empty if the value is not encrypted.
     pub(super) fn seal(&self, plaintext: &[u8]) -> Result<String, &'static str> {
-        match self.0.as_deref() {
-            None => Ok(format!(":{}", BASE64_STANDARD.encode(plaintext))),
-            Some([Key { id, cipher }, ..]) => {
-                Ok(format!("{id}:{}", BASE64_STANDARD.encode(cipher.encrypt(id, plaintext)?)))
-            }
-            Some([]) => {
-                Err("this process uses several stores, so a secret could get the wrong encryption key: name the \
-                             client with `.on(&client)`")
-            }
+        if let Keys::Refused(reason) = self.0 {
+            return Err(reason);
         }
+        Ok(match self.keys().first() {
+            Some(Key { id, cipher }) => format!("{id}:{}", BASE64_STANDARD.encode(cipher.encrypt(id, plaintext)?)),
+            None => format!(":{}", BASE64_STANDARD.encode(plaintext)),
+        })
     }
 
     /// Returns the plaintext of a stored secret.
@@ -164,7 +181,10 @@ impl FromStr for KeyRing {
     type Err = KeyRingError;
 
     fn from_str(text: &str) -> Result<Self, KeyRingError> {
-        let mut key_ring = Self::empty();
+        if text.trim().eq_ignore_ascii_case("none") {
+            return Ok(Self::unencrypted());
+        }
+        let mut key_ring = Self::unencrypted();
         for (index, entry) in text.split(',').enumerate() {
             let (id, key) = parse_entry(entry.trim()).ok_or(KeyRingError::InvalidEntry(index + 1))?;
             key_ring = key_ring.with_key(id, key)?;

@@ -1,4 +1,4 @@
-//! Secrets: values that are never shown, and that are stored encrypted if the client has a key ring.
+//! Secrets: values that are never shown, and that are stored encrypted.
 //!
 //! A secret encrypts itself while it is serialized, so its plaintext never reaches an encoded payload. It finds the key
 //! ring in a task-local variable, which the client sets for its calls and the worker for its attempts.
@@ -37,8 +37,8 @@ tokio::task_local! {
 /// A secret can be a task's argument or result, the value of a signal, a checkpoint, or a field at any depth within
 /// these. `Debug`, logs, decode errors, the CLI, the HTTP API and the dashboard show `[redacted]` instead of its value.
 ///
-/// With the `encryption` feature and a [`KeyRing`], the value is encrypted with XChaCha20-Poly1305 before it leaves the
-/// process. **Without a key ring it is only Base64-encoded**, and anyone with direct access to the store can read it.
+/// The value is encrypted with XChaCha20-Poly1305 before it leaves the process. That needs the `encryption` feature and
+/// a [`KeyRing`], without which a secret is refused. A `TestApp` needs neither.
 /// The "Secrets and encryption" chapter of the dtq book lists what is not protected.
 ///
 /// ```
@@ -164,7 +164,7 @@ pub fn has_keys() -> bool {
 }
 
 fn open(stored: &str) -> Result<Vec<u8>, OpenError> {
-    KEY_RING.try_get().unwrap_or_else(|_| KeyRing::empty()).open(stored)
+    KEY_RING.try_get().unwrap_or_else(|_| KeyRing::unencrypted()).open(stored)
 }
 
 #[cfg(test)]
@@ -172,7 +172,7 @@ mod tests {
     use super::*;
 
     fn encode(value: &impl Serialize) -> String {
-        KEY_RING.sync_scope(KeyRing::empty(), || serde_json::to_string(value).unwrap())
+        KEY_RING.sync_scope(KeyRing::unencrypted(), || serde_json::to_string(value).unwrap())
     }
 
     #[test]
@@ -184,7 +184,7 @@ mod tests {
     #[test]
     fn the_stored_form_is_rejected_in_other_input() {
         let stored = encode(&Secret::new(1));
-        let decoded = KEY_RING.sync_scope(KeyRing::empty(), || serde_json::from_str::<Secret<u8>>(&stored));
+        let decoded = KEY_RING.sync_scope(KeyRing::unencrypted(), || serde_json::from_str::<Secret<u8>>(&stored));
         assert!(decoded.unwrap_err().to_string().contains("give its plain value"));
     }
 

@@ -10,11 +10,15 @@ use std::{fmt, io};
 
 use dtq_core::internal::codec::DecodingStored;
 use dtq_core::internal::{canonical, lossy_values};
+use dtq_core::types::cut;
 use serde::de::{DeserializeOwned, Deserializer, Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Serialize, forward_to_deserialize_any};
 use serde_json::Error;
 use serde_json::ser::{CompactFormatter, Formatter, Serializer};
 use serde_json::value::RawValue;
+
+/// How many bytes of an unknown name an error shows.
+pub(super) const MAX_NAME: usize = 64;
 
 /// An argument that can be encoded into a payload and decoded from it.
 #[diagnostic::on_unimplemented(
@@ -257,6 +261,14 @@ impl<'a> Payload<'a> {
             format!("{}:{}\n", name.0, String::from_utf8_lossy(&canonical::text(value.get().as_bytes())))
         };
         fields.into_iter().map(line).collect()
+    }
+
+    /// Returns an error if a field is left, unless it is `null` or among the `removed` ones.
+    pub(super) fn reject_rest(&self, removed: &[&str]) -> Result<(), Error> {
+        match self.0.iter().find(|(name, value)| value.get() != "null" && !removed.contains(&&*name.0)) {
+            Some((name, _)) => Err(Error::custom(format!("unknown argument {:?}", cut(name.0.to_string(), MAX_NAME)))),
+            None => Ok(()),
+        }
     }
 
     /// Removes the field that has one of these names.

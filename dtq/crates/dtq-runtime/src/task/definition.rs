@@ -73,8 +73,8 @@ pub trait Task: Sized + 'static {
     /// Decodes the arguments.
     ///
     /// # Errors
-    /// Returns an error when the payload is not a JSON object, or when an argument cannot be decoded. The error names
-    /// the argument, but does not quote its value.
+    /// Returns an error when the payload is not a JSON object, when an argument cannot be decoded, or when an
+    /// argument or a field is unknown. The error names the argument, but does not quote its value.
     fn from_payload(payload: &[u8]) -> Result<Self, String> {
         erased::decode(payload).map_err(|error| without_values(&error.to_string()))
     }
@@ -87,7 +87,8 @@ pub trait Task: Sized + 'static {
     label = "this task must be detached: write `flow.enqueue(..)`",
     note = "`unique` and `debounce` merge calls, so the result could belong to a call with different arguments; a step \
          can have `unique(until = \"finished\")`",
-    note = "`on_dead_letter = \"hold\"` needs a dead letter, but a failed step returns its error to the workflow"
+    note = "a failed step leaves no dead letter that could hold its group; an `ordered` step needs \
+         `ordered(on_dead_letter = \"release\")`"
 )]
 pub trait StepTask: Task {}
 
@@ -175,6 +176,8 @@ pub struct TaskDef {
     pub arguments: &'static [&'static str],
     /// Other names of payload arguments, such as their former names.
     pub argument_aliases: &'static [&'static str],
+    /// The names of former arguments, and of former fields inside arguments, which stored tasks may still have.
+    pub removed: &'static [&'static str],
     /// For each argument: its name and aliases, its type as it is written, and whether it has a default.
     pub(crate) argument_types: &'static [(&'static [&'static str], &'static str, bool)],
     /// The types of the arguments, and then that of the result.
@@ -267,6 +270,7 @@ impl TaskDef {
             unique_mode: UniqueMode::Latest,
             arguments: &[],
             argument_aliases: &[],
+            removed: &[],
             argument_types: &[],
             #[cfg(feature = "test-util")]
             stored_types: &[],

@@ -6,11 +6,13 @@
 
 use bytes::Bytes;
 use dtq_core::internal::codec::DecodingStored;
+use serde::de::Error as _;
 use serde_json::Error;
 
 use super::arguments::{Fields, Payload};
-use super::definition::Task;
+use super::definition::{Task, TaskDef};
 use super::keys::{ALL_ARGUMENTS, Keys, key_of_arguments};
+use super::unknown_fields;
 
 /// The arguments of one call of any task.
 pub(crate) trait Arguments: 'static {
@@ -73,10 +75,29 @@ impl<T: Task> ArgumentList for Vec<T> {
 /// [`decode_boxed`] for one task.
 pub(crate) type Decoder = fn(&[u8]) -> Result<Box<dyn Arguments>, Error>;
 
-/// Decodes the stored arguments of a task. The error may quote a value.
+/// Decodes the stored arguments of a task, which must ignore nothing in them. The error may quote a value.
 pub(crate) fn decode<T: Task>(payload: &[u8]) -> Result<T, Error> {
     let _stored = DecodingStored::enter();
-    T::read(&mut Payload::parse(payload)?)
+    let mut fields = Payload::parse(payload)?;
+    let args = T::read(&mut fields)?;
+    reject_ignored(const { &T::DEF }, payload, &fields, &args, read_boxed::<T>)?;
+    Ok(args)
+}
+
+/// `rest` has the fields of `payload` that are no arguments.
+fn reject_ignored(
+    def: &TaskDef,
+    payload: &[u8],
+    rest: &Payload<'_>,
+    decoded: &dyn Arguments,
+    read: Decoder,
+) -> Result<(), Error> {
+    rest.reject_rest(def.removed)?;
+    unknown_fields::reject(def, payload, decoded, read).map_err(Error::custom)
+}
+
+fn read_boxed<T: Task>(payload: &[u8]) -> Result<Box<dyn Arguments>, Error> {
+    Ok(Box::new(T::read(&mut Payload::parse(payload)?)?))
 }
 
 pub(crate) fn decode_boxed<T: Task>(payload: &[u8]) -> Result<Box<dyn Arguments>, Error> {

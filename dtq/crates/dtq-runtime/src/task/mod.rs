@@ -11,3 +11,4 @@ pub(crate) mod keys;
 pub(crate) mod outcome;
 pub mod set_up_result;
 pub(crate) mod shared_options;
+mod unknown_fields;

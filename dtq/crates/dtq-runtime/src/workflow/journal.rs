@@ -57,7 +57,7 @@ pub(super) enum Entry {
         unreadable: Vec<Position>,
     },
     Progress(Progress),
-    /// Cancels the workflow for this reason, because its timeout has passed.
+    /// Stops and undoes the workflow for this reason, because a deadline has passed.
     TimeOut(String),
     /// Carries out a requeue.
     Reopen(Reopening),
@@ -449,6 +449,8 @@ pub(super) struct Cancellation {
     pub(super) at: Timestamp,
     pub(super) reason: String,
     pub(super) force: bool,
+    /// True if the workflow's own timeout has passed. It is then undone like a cancelled one, but ends as failed.
+    pub(super) is_timeout: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -642,7 +644,9 @@ impl Journal {
                 self.value_bytes += value.get().len();
                 self.signals.insert(position, ReceivedSignal { at, name, value });
             }
-            HistoryEntry::Cancel { reason, force } => self.cancellation = Some(Cancellation { at, reason, force }),
+            HistoryEntry::Cancel { reason, force } => {
+                self.cancellation = Some(Cancellation { at, reason, force, is_timeout: false });
+            }
             HistoryEntry::Requeue { restart, skip_failed } => {
                 // A requeue withdraws the cancellation. But if it only retries a final step before the workflow
                 // continues as new, an ordinary cancellation stays, and ends the next round.
@@ -716,7 +720,9 @@ impl Journal {
             }
             Entry::Progress(progress) => self.apply_progress(at, progress),
             Entry::TimeOut(reason) => {
-                self.cancellation.get_or_insert(Cancellation { at, reason, force: false });
+                // A child that has missed the deadline of its parent is cancelled, like the parent's other steps.
+                let is_timeout = reason != REASON;
+                self.cancellation.get_or_insert(Cancellation { at, reason, force: false, is_timeout });
             }
             Entry::Reopen(reopening) => self.reopen(at, reopening),
             Entry::ContinueEnding => self.continue_ending(),
@@ -1030,7 +1036,7 @@ impl Journal {
         if drop_request.is_some() {
             carried_over.push((self.now, HistoryEntry::DropSignals));
         }
-        if let Some(Cancellation { at, reason, force }) = self.cancellation.clone() {
+        if let Some(Cancellation { at, reason, force, .. }) = self.cancellation.clone() {
             carried_over.push((at, HistoryEntry::Cancel { reason, force }));
         }
         let started_at = if self.saga.has_passed_pivot { None } else { self.started_at.map(Timestamp::as_millis) };

@@ -1,7 +1,6 @@
 //! The open commands of an execution, and which of them receives its result next.
 //!
 //! Results are received in the order in which they occurred, by the store's clock, even if no worker ran at the time.
-//! But a timer fires only when no awaited signal is waiting, because sending that signal has already succeeded.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -131,7 +130,7 @@ impl Mailbox {
         Some((position, Received { command, signal: None }))
     }
 
-    /// Returns the first awaited signal.
+    /// Returns the first awaited signal, unless a timer was due before it was sent.
     fn first_signal(&self, journal: &Journal) -> Option<(Position, Received)> {
         for (&position, signal) in &journal.signals {
             if self.skipped.contains(&position) {
@@ -141,7 +140,8 @@ impl Mailbox {
             if let Some((name, command)) = self.signal_waits.range((signal.name.clone(), 0)..).next()
                 && *name == signal.name
             {
-                return Some((position, Received { command: *command, signal: Some(position) }));
+                let received = Received { command: *command, signal: Some(position) };
+                return self.precedes_timer(signal.at, journal).then_some((position, received));
             }
         }
         None

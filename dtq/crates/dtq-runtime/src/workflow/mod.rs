@@ -133,10 +133,10 @@ use crate::task::definition::{StepTask, Task, TaskDef};
 /// "Sagas" chapters of the dtq book have the details.
 ///
 /// # Deadlines
-/// The `timeout` option of a workflow limits the whole workflow. When it has passed, the workflow is cancelled, which
-/// undoes a saga unless its pivot succeeds. It counts from the workflow's start or latest requeue, across all rounds. A
-/// round that follows a pivot gets the whole time again. A deployment can extend or remove the timeout of a started
-/// workflow, but not shorten it.
+/// The `timeout` option of a workflow limits the whole workflow. When it has passed, the workflow cancels its steps,
+/// undoes a saga, and fails, unless its pivot succeeds. It counts from the workflow's start or latest requeue, across
+/// all rounds. A round that follows a pivot gets the whole time again. A deployment can extend or remove the timeout of
+/// a started workflow, but not shorten it.
 ///
 /// If no worker was running at that time, the function first receives the results and signals that are waiting. If it
 /// then returns, that outcome counts. No ordinary step starts after the deadline, unless a pivot has started before it.

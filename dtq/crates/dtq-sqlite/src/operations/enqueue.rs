@@ -5,11 +5,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use dtq_core::build;
 use dtq_core::internal::sorted_distinct;
-use dtq_core::store::{EnqueueOutcome, HistoryEntry, QueueFull, Refusal};
-use dtq_core::types::{Delay, EventKind, Failure, FailureHandler, Metadata, NewTask, Status, TaskId, Timestamp};
+use dtq_core::store::{EnqueueOutcome, HistoryEntry, KeyConflict, QueueFull, Refusal};
+use dtq_core::types::{
+    Delay, ErrorKind, EventKind, Failure, FailureHandler, Metadata, NewTask, Policy, Status, TaskId, Timestamp,
+};
 use rusqlite::params;
 
 use super::task_keys::Kind;
+use super::transitions::TaskEnd;
 use crate::errors::JobResult;
 use crate::task_format::{Head, LocalId, NewRow, PARKED, metadata_at, millis, place};
 use crate::transaction::{QueueTxn, Txn};
@@ -61,12 +64,18 @@ pub(super) fn duplicate(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<Opt
     {
         let id = owner.task.in_queue(&task.queue);
         let other_arguments = txn.differs(owner.task, &task.payload)?;
-        return Ok(Some(if head.status.is_terminal() {
-            EnqueueOutcome::Existing { id, other_arguments }
-        } else {
+        let is_in_progress = !head.status.is_terminal();
+        if is_in_progress {
             txn.join(&head, task)?;
-            EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments })
-        }));
+        }
+        let conflict = if task.merge_key().is_some() {
+            None
+        } else if head.status.is_unsuccessful() {
+            Some(KeyConflict::Ended(head.status))
+        } else {
+            other_arguments.then_some(KeyConflict::OtherArguments)
+        };
+        return Ok(Some(EnqueueOutcome::of_key(id, other_arguments, is_in_progress, conflict)));
     }
     Ok(None)
 }
@@ -98,11 +107,21 @@ pub(super) fn task_of_key(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<O
     }
     let id = owner.task.in_queue(&task.queue);
     let other_arguments = txn.differs(owner.task, &task.payload)?;
-    Ok(Some(if is_cancelled {
-        EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments })
-    } else {
-        EnqueueOutcome::Existing { id, other_arguments }
-    }))
+    let conflict = is_cancelled.then_some(KeyConflict::BeingCancelled);
+    Ok(Some(EnqueueOutcome::of_key(id, other_arguments, is_cancelled, conflict)))
+}
+
+/// Keeps a call as a dead letter, because its caller is gone and the task `owner` has its key. See [`KeyConflict`].
+pub(super) fn keep_refused(txn: &mut QueueTxn<'_>, call: &NewTask, owner: &TaskId) -> JobResult<()> {
+    let policy = build!(Policy { ttl: None, dead_letter: true, ..call.policy });
+    let (idempotency, unique, ordered, on_failure, delay) = Default::default();
+    let id = insert(txn, &build!(NewTask { policy, idempotency, unique, ordered, on_failure, delay, ..call.clone() }))?;
+    let Some(head) = txn.find_task(&id)? else { return Ok(()) };
+    let message = format!(
+        "its key belongs to task {owner}, which has other arguments or has not succeeded; requeue it to run it anyway"
+    );
+    let failure = Some(Failure::new(ErrorKind::Permanent, message));
+    txn.finish(&head, &TaskEnd::by_store(&head, Status::DeadLettered, failure)).map(drop)
 }
 
 /// A dropped step does not count, because a call that joins it revives it.

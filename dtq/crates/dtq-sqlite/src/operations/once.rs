@@ -56,12 +56,14 @@ impl Owner {
 /// Begins the work, if no other attempt did.
 pub(super) fn begin(txn: &mut Txn<'_>, request: &BeginOnceRequest) -> JobResult<OnceState> {
     let Some((queue_txn, attempt)) = requester(txn, request)? else { return Ok(OnceState::Lost) };
-    match read_record(&queue_txn, &request.key)? {
-        Some(OnceRecord { result: Some(result), .. }) => return Ok(OnceState::Done(result)),
-        Some(OnceRecord { owner, .. }) if !owner.is_same_attempt(attempt) && owner.is_current(&queue_txn)? => {
-            return Ok(OnceState::Busy);
+    for key in std::iter::once(&request.key).chain(&request.aliases) {
+        match read_record(&queue_txn, key)? {
+            Some(OnceRecord { result: Some(result), .. }) => return Ok(OnceState::Done(result)),
+            Some(OnceRecord { owner, .. }) if !owner.is_same_attempt(attempt) && owner.is_current(&queue_txn)? => {
+                return Ok(OnceState::Busy);
+            }
+            _ => {}
         }
-        _ => {}
     }
     write(&queue_txn, &request.key, attempt, None, ONCE_IN_PROGRESS_TTL)?;
     Ok(OnceState::Begun)

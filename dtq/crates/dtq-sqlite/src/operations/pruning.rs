@@ -7,7 +7,7 @@ use std::time::Duration;
 use dtq_core::build;
 use dtq_core::internal::canonical::payload_hash;
 use dtq_core::store::{PRUNED_RESULT, PruneReport, PruneRequest, SMALL_PAYLOAD};
-use dtq_core::types::{AuditAction, QueueName, Status};
+use dtq_core::types::{AuditAction, Idempotency, Policy, QueueName, Status};
 use rusqlite::{named_params, params};
 
 use super::kept_steps;
@@ -38,9 +38,17 @@ const NOT_PRUNABLE: i64 = -256;
 /// The approximate size of a record without its payload and its result, in bytes.
 const RECORD_OVERHEAD: u64 = 150;
 
+fn has_default_retention(head: &Head) -> bool {
+    let retention = head.policy.retention;
+    retention == Policy::DEFAULT.retention || head.keyed && retention == Idempotency::DEFAULT_KEEP
+}
+
 /// Returns the bytes that pruning frees of a task that is ending, or `None` if it may not be pruned.
 fn prunable_size(txn: &QueueTxn<'_>, head: &Head, end: &TaskEnd<'_>) -> JobResult<Option<u64>> {
     if end.status == Status::DeadLettered || head.was_requeued() || kept_steps::is_kept(head, end.status) {
+        return Ok(None);
+    }
+    if !has_default_retention(head) {
         return Ok(None);
     }
     let small = u64::from(SMALL_PAYLOAD);

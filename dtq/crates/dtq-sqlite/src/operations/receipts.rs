@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dtq_core::store::{
-    OutboxRow, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, RelayOutcome, SignalOutcome, SignalRequest,
+    EnqueueOutcome, OutboxRow, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, Refusal, RelayOutcome, SignalOutcome,
+    SignalRequest,
 };
 use dtq_core::types::{QueueName, Timestamp};
 use rusqlite::params;
@@ -25,6 +26,9 @@ fn relay_row(txn: &mut Txn<'_>, queue: &QueueName, row: &OutboxRow) -> JobResult
     }
     let Some(task) = &row.task else { return Ok(RelayOutcome::NotApplied) };
     let outcome = enqueue::within_depth(&mut txn.queue_or_create(queue)?, task, None)?;
+    if let EnqueueOutcome::Refused(Refusal::Key { id, .. }) = &outcome {
+        enqueue::keep_refused(&mut txn.queue_or_create(queue)?, task, id)?;
+    }
     add_receipt(txn, queue, &row.token, RECEIPT_RETENTION)?;
     Ok(RelayOutcome::Enqueue(outcome))
 }

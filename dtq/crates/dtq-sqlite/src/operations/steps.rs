@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 use dtq_core::store::{
-    CancelMode, EnqueueOutcome, FailureStage, HistoryEntry, MAX_STEPS_PER_TASK, Refusal, RequeueMode, StepEnd,
+    CancelMode, EnqueueOutcome, FailureStage, HistoryEntry, MAX_STEPS_PER_TASK, RequeueMode, StepEnd,
 };
 use dtq_core::types::{
     ErrorKind, EventKind, Lease, NewTask, QueueName, Status, StepKind, TaskId, Timestamp, WorkflowStep,
@@ -365,30 +365,23 @@ impl QueueTxn<'_> {
 
     fn create_detached(&mut self, call: &NewTask) -> JobResult<()> {
         if let Some(step) = &call.step
-            && let Some(
-                EnqueueOutcome::Existing { id, other_arguments: true }
-                | EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments: true }),
-            ) = enqueue::duplicate(self, call)?
+            && let Some(outcome) = enqueue::duplicate(self, call)?
+            && let Some((id, true)) = outcome.key_owner()
         {
-            return self.refuse(step, LocalId::of(&id), OTHER_ARGUMENTS);
+            return self.refuse(step, LocalId::of(id), OTHER_ARGUMENTS);
         }
         enqueue::within_depth(self, call, None).map(drop)
     }
 
     fn create_step(&mut self, call: &NewTask, step: &WorkflowStep) -> JobResult<()> {
-        let (owner, other_arguments) = match enqueue::task_of_key(self, call)? {
-            Some(
-                EnqueueOutcome::Existing { id, other_arguments }
-                | EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments }),
-            ) => (id, other_arguments),
-            _ => {
-                let id = enqueue::insert(self, call)?;
-                return self.own(step, LocalId::of(&id).seq);
-            }
+        let outcome = enqueue::task_of_key(self, call)?;
+        let Some((owner, other_arguments)) = outcome.as_ref().and_then(EnqueueOutcome::key_owner) else {
+            let id = enqueue::insert(self, call)?;
+            return self.own(step, LocalId::of(&id).seq);
         };
 
-        let Some(head) = self.find_task(&owner)? else {
-            return self.refuse(step, LocalId::of(&owner), "owns its unique key, and its record is deleted");
+        let Some(head) = self.find_task(owner)? else {
+            return self.refuse(step, LocalId::of(owner), "owns its unique key, and its record is deleted");
         };
         if self.gives_up_keys(&head, step)? && self.release_idempotency(&head)? {
             return self.create_step(call, step);

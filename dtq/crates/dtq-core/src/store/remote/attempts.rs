@@ -35,8 +35,9 @@ impl<T: Transport> AttemptStore for T {
         Ok(reply.fields().items().map(read).collect())
     }
 
-    async fn begin_once(&self, BeginOnceRequest { lease, key, run }: BeginOnceRequest) -> Result<OnceState> {
+    async fn begin_once(&self, BeginOnceRequest { lease, key, aliases, run }: BeginOnceRequest) -> Result<OnceState> {
         let Some(request) = once_request(self, "begin_once", &lease, &key, run) else { return Ok(OnceState::Lost) };
+        let request = request.with(json!({ "aliases": aliases }));
         self.send(request).await?.read("the state of the work", |reply| match reply.text("state")? {
             "begun" => Some(OnceState::Begun),
             "done" => reply.attachment("result").map(OnceState::Done),

@@ -72,7 +72,11 @@ impl Enqueue {
                  raise the limit with `{} queue limits {queue} --max-depth N`",
                 session.program
             )),
-            EnqueueError::Store { .. } | EnqueueError::InProgress { .. } => CliError::failure(error),
+            EnqueueError::Store { .. }
+            | EnqueueError::InProgress { .. }
+            | EnqueueError::OtherArguments { .. }
+            | EnqueueError::NotSucceeded { .. }
+            | EnqueueError::BeingCancelled { .. } => CliError::failure(error),
             // The client rejected the task before sending it.
             error => CliError::usage(error),
         })?;

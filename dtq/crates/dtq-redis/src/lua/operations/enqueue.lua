@@ -19,6 +19,7 @@
 --          existing <id>                task of its idempotency key or unique key; or `existing_other`, if that task
 --                                       has other arguments
 --          in_progress <id>             refused: this task has its key, and is unfinished; or `in_progress_other`
+--                                       Either may end with a `KeyConflict`, which refuses the call.
 --          full <depth> <limit>         refused for the depth limit of the queue
 --
 -- A sender has at most one call in progress, and numbers its calls. After a lost reply it repeats the call.

@@ -105,7 +105,7 @@ impl Snapshot {
     #[track_caller]
     pub fn examples(mut self, name: &str, values: impl IntoIterator<Item = impl Serialize>) -> Self {
         for value in values {
-            match KEY_RING.sync_scope(KeyRing::empty(), || plain_json(&value)) {
+            match KEY_RING.sync_scope(KeyRing::unencrypted(), || plain_json(&value)) {
                 Ok(json) => self.examples.push((name.to_owned(), json)),
                 Err(error) => panic!("an example of `{name}` cannot be encoded: {error}"),
             }

@@ -57,7 +57,8 @@ impl BatchPermits {
 async fn try_each(worker: &WorkerState, task: &str, limit: u32, lease: &Lease) -> Result<OnceState> {
     for permit in 0..limit {
         // `run` matters only to `end_once`, which is never called for a permit.
-        let request = BeginOnceRequest { lease: lease.clone(), key: format!("dtq-batch:{task}:{permit}"), run: 0 };
+        let key = format!("dtq-batch:{task}:{permit}");
+        let request = BeginOnceRequest { lease: lease.clone(), key, aliases: Vec::new(), run: 0 };
         if let state @ (OnceState::Begun | OnceState::Lost) = worker.store().begin_once(request).await? {
             return Ok(state);
         }

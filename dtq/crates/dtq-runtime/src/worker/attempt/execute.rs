@@ -503,7 +503,17 @@ impl Executor {
         let completion = Completion::new(result_type, config.max_result, client.key_ring().clone());
         let worker = Arc::downgrade(&self.worker);
         let store = OnceStore { store: client.store().clone(), key_waiters: key_waiters.clone(), worker };
-        Context::of(task.def.name, delivery, token, states.clone(), store, reporting, completion, inline)
+        Context::of(
+            task.def.name,
+            task.def.aliases,
+            delivery,
+            token,
+            states.clone(),
+            store,
+            reporting,
+            completion,
+            inline,
+        )
     }
 
     /// Returns the outcome of an attempt that has called [`Context::complete_in`]. The attempt has succeeded if and

@@ -76,7 +76,8 @@ impl WorkflowHost {
 
 impl InlineHost for WorkflowHost {
     fn was_reclaimed(&self) -> bool {
-        self.delivery.reclaimed
+        // The attempt that has reclaimed it may have ended without a write, for example because it was blocked.
+        self.delivery.reclaimed || self.delivery.crashes > 0
     }
 
     fn is_stopping(&self) -> bool {

@@ -347,6 +347,7 @@ impl Attempt<'_> {
         if !journal.tasks.values().any(CommandTasks::is_in_store) {
             self.inline.host.leave_no_steps();
         }
+        let outcome = fail_after_timeout(journal, outcome);
         // A dead letter keeps its signals for the requeue.
         if outcome.failure().is_none() {
             self.report_unread_signals(journal);
@@ -499,7 +500,7 @@ impl Attempt<'_> {
             return Err(Stop::Blocked(reason).into());
         };
         if !journal.may_need_cleanup() {
-            return Ok(AttemptOutcome::Drop(request.reason.clone()));
+            return Ok(fail_after_timeout(&journal, AttemptOutcome::Drop(request.reason.clone())));
         }
 
         self.cancel_open_steps(&journal, journal.steps_to_cancel()).await?;
@@ -616,6 +617,17 @@ fn keyed_detached_names(tasks: &[NewTask]) -> HashMap<Number, String> {
         }
     }
     names
+}
+
+/// Turns the end of a workflow that its own timeout has stopped into a failure.
+fn fail_after_timeout(journal: &Journal, outcome: AttemptOutcome) -> AttemptOutcome {
+    match outcome {
+        AttemptOutcome::Drop(reason) if journal.cancellation.as_ref().is_some_and(|request| request.is_timeout) => {
+            let kind = if journal.saga.has_compensated() { ErrorKind::Undone } else { ErrorKind::Timeout };
+            AttemptOutcome::Failed(Failure::new(kind, reason))
+        }
+        outcome => outcome,
+    }
 }
 
 fn resume_at_once(&Journal { now, wakes, writes, .. }: &Journal) -> AttemptOutcome {

@@ -1,5 +1,5 @@
-//! Finds the fields in handwritten arguments that their types ignore. Such a field is usually misspelt, and a secret in
-//! it would be stored as plain text.
+//! Finds the fields in arguments that their types ignore. Such a field is misspelt or comes from another version, and
+//! the task must not run as if it were not there.
 //!
 //! Serde does not report these fields, and inside a tagged enum or a flattened struct not even a deserializer sees that
 //! they are skipped. So this decodes the arguments, encodes them again, and looks for fields that have disappeared. An
@@ -8,20 +8,19 @@
 
 use std::collections::BTreeMap;
 
-use dtq_core::types::stored_secrets;
+use dtq_core::types::{cut, stored_secrets};
 use serde_json::value::RawValue;
 
-use super::signature::Signature;
-use crate::secret;
+use super::arguments::MAX_NAME;
+use super::definition::TaskDef;
+use super::erased::{Arguments, Decoder};
+use crate::secret::{self, KEY_RING, KeyRing, decoding};
 
 const MARKER: &str = r#"[[["dtq: is this field read?"]]]"#;
 
 /// These limit the trials of one call, because the arguments can come from an untrusted caller.
 const MAX_TRIALS: usize = 64;
 const MAX_TRIAL_BYTES: usize = 16 << 20;
-
-/// Values that hold no secret, and lose nothing if they are ignored.
-const EMPTY: [&str; 4] = ["null", "[]", "{}", r#""""#];
 
 type Fields<'a> = BTreeMap<String, &'a str>;
 
@@ -35,25 +34,35 @@ struct Missing {
     neighbours: Vec<String>,
 }
 
-/// Returns an error for an unknown field at any depth, unless it is empty. Uses the key ring of the scope.
-pub(crate) fn reject(task: &Signature, payload: &[u8]) -> Result<(), String> {
-    let payload = str::from_utf8(payload).map_err(|error| error.to_string())?;
-    let encoded = round_trip(task, payload)?;
+/// Returns an error for an unknown field inside an argument, at any depth, unless it is `null` or declared as removed.
+/// `decode` has made `decoded` from `payload`. Uses the key ring of the scope.
+pub(super) fn reject(def: &TaskDef, payload: &[u8], decoded: &dyn Arguments, decode: Decoder) -> Result<(), String> {
+    let has_objects = payload.get(1..).is_some_and(|rest| rest.contains(&b'{'));
+    // A `FailedTask` has checked the arguments in it, by the definition of their own task.
+    if !has_objects || def.argument_types.iter().any(|(_, written, _)| written.contains("FailedTask")) {
+        return Ok(());
+    }
+    let revealed = secret::reveal(payload).map_err(|error| error.to_string())?;
+    // A type that cannot write what it has read gives nothing to compare.
+    let Some(encoded) = plain_text(decoded).filter(|encoded| encoded.as_bytes() != &*revealed) else { return Ok(()) };
+    let may_name_fields = !stored_secrets::any(payload);
+    let payload = str::from_utf8(&revealed).map_err(|error| error.to_string())?;
     let (arguments, encoded_arguments) = (fields(payload), fields(&encoded));
     let mut trials_left = MAX_TRIALS.min(MAX_TRIAL_BYTES / payload.len().max(1));
 
-    // An argument with a stored secret is not handwritten: a requeue has restored it.
-    for (argument, written) in arguments.iter().filter(|(_, json)| !stored_secrets::any(json.as_bytes())) {
+    for (argument, written) in arguments.iter().filter(|(name, _)| !def.removed.contains(&name.as_str())) {
         let mut missing = BTreeMap::new();
-        find_missing(written, counterpart(argument, &arguments, &encoded_arguments), 0, &mut missing);
+        find_missing(written, counterpart(argument, &arguments, &encoded_arguments), def.removed, 0, &mut missing);
         for (Missing { name, .. }, value) in missing {
             trials_left = trials_left.checked_sub(1).ok_or_else(|| too_many(argument))?;
             // `value` is a slice of `payload`.
             let start = value.as_ptr().addr() - payload.as_ptr().addr();
             let trial = [&payload[..start], MARKER, &payload[start + value.len()..]].concat();
+            let trial = decoding::isolated(|| Ok(decode(trial.as_bytes()).ok().and_then(|read| plain_text(&*read))));
             // Only the lengths are compared, because a set or a random default differs each time.
-            if round_trip(task, &trial).is_ok_and(|trial| trial.len() == encoded.len() && !trial.contains(MARKER)) {
-                return Err(format!("the argument `{argument}` has an unknown field {name:?}: correct or remove it"));
+            if trial.ok().flatten().is_some_and(|trial| trial.len() == encoded.len() && !trial.contains(MARKER)) {
+                let name = if may_name_fields { format!(" {:?}", cut(name, MAX_NAME)) } else { String::new() };
+                return Err(format!("the argument `{argument}` has an unknown field{name}"));
             }
         }
     }
@@ -67,32 +76,41 @@ fn too_many(argument: &str) -> String {
     )
 }
 
-/// Decodes and encodes arguments, with their secrets as plain values.
-fn round_trip(task: &Signature, payload: &str) -> Result<String, String> {
-    let stored = task.reencode(payload.as_bytes())?;
-    let revealed = secret::reveal(&stored).map_err(|error| error.to_string())?;
-    Ok(String::from_utf8_lossy(&revealed).into_owned())
+/// Encodes arguments, with their secrets as plain values.
+fn plain_text(arguments: &dyn Arguments) -> Option<String> {
+    KEY_RING.sync_scope(KeyRing::unencrypted(), || {
+        String::from_utf8(secret::reveal(&arguments.encode().ok()?).ok()?.into_owned()).ok()
+    })
 }
 
 /// Collects each field that `written` has and `encoded` lacks, with its value.
-fn find_missing<'a>(written: &'a str, encoded: Option<&str>, depth: usize, missing: &mut BTreeMap<Missing, &'a str>) {
+fn find_missing<'a>(
+    written: &'a str,
+    encoded: Option<&str>,
+    removed: &[&str],
+    depth: usize,
+    missing: &mut BTreeMap<Missing, &'a str>,
+) {
     if !written.starts_with(['[', '{']) {
         return;
     }
     let encoded_items = encoded.map(items).unwrap_or_default();
     for (index, item) in items(written).into_iter().enumerate() {
-        find_missing(item, encoded_items.get(index).copied(), depth + 1, missing);
+        find_missing(item, encoded_items.get(index).copied(), removed, depth + 1, missing);
     }
     let (written, encoded) = (fields(written), encoded.map(fields).unwrap_or_default());
-    for (name, value) in written.iter().filter(|(_, value)| !EMPTY.contains(value)) {
+    for (name, value) in written.iter().filter(|(_, value)| **value != "null") {
         // The call will be refused anyway, and each missing field costs a pass over its object.
         if missing.len() > MAX_TRIALS {
             return;
         }
         if !encoded.contains_key(name) {
+            if removed.contains(&name.as_str()) {
+                continue;
+            }
             missing.insert(Missing { depth, name: name.clone(), neighbours: encoded.keys().cloned().collect() }, value);
         }
-        find_missing(value, counterpart(name, &written, &encoded), depth + 1, missing);
+        find_missing(value, counterpart(name, &written, &encoded), removed, depth + 1, missing);
     }
 }
 
