@@ -375,7 +375,7 @@ pub use dtq_macros::subscriber;
 ///
 /// | Flag | Default | Meaning |
 /// |---|---|---|
-/// | `--url` | `sqlite:dtq.db` | the store: see [`Client::connect`] |
+/// | `--url` | `sqlite:dtq.db`, if it exists or under Cargo | the store: see [`Client::connect`] |
 /// | `--queues` | the queues that the tasks name | in strict order (`high,default`) or by weight (`high=3,default`) |
 /// | `--concurrency` | 64 | the maximum number of tasks that run at once |
 /// | `--threads` | the number of CPU cores | the maximum number of plain functions that run at once |
@@ -409,6 +409,7 @@ pub use dtq_macros::subscriber;
 /// | 2 | an invalid setting, command line or task definition |
 /// | 3 | the set-up function failed |
 /// | 4 | the worker stopped with tasks that were unfinished or could not be settled |
+/// | 5 | `--until-idle` has left new dead letters |
 /// | 130 | a second signal interrupted the shutdown |
 ///
 /// # Macro options

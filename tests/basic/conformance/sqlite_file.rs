@@ -23,6 +23,24 @@ fn assert_unusable(path: &Path) {
     assert!(error.to_string().contains(&*path.to_string_lossy()), "it names the file: {error}");
 }
 
+#[cfg(unix)]
+#[tokio::test]
+async fn only_the_owner_can_read_a_new_store_until_it_is_shared() {
+    use std::os::unix::fs::PermissionsExt;
+    for (chosen, expected) in [(None, 0o600), (Some(0o660), 0o660)] {
+        let dir = temp_dir();
+        let file = dir.path().join("dtq.db");
+        if let Some(mode) = chosen {
+            std::fs::File::create(&file).unwrap().set_permissions(PermissionsExt::from_mode(mode)).unwrap();
+        }
+        let store = SqliteStore::open(&file, SqliteOptions::default()).unwrap();
+        store.enqueue(vec![task("a").build()]).await.unwrap();
+        for name in ["dtq.db", "dtq.db-wal", "dtq.db-shm"] {
+            assert_eq!(dir.path().join(name).metadata().unwrap().permissions().mode() & 0o777, expected, "{name}");
+        }
+    }
+}
+
 #[tokio::test]
 async fn a_reopened_file_still_holds_everything() {
     let w = World::sqlite().await;

@@ -22,10 +22,10 @@ impl Program {
         Self::command_of(test_program("e2e_worker"), arguments)
     }
 
-    /// Any program, without the environment of the test.
+    /// Any program, without the environment of the test. As under `cargo run`, it may create `dtq.db` in its folder.
     pub fn command_of(path: impl AsRef<OsStr>, arguments: &[&str]) -> Command {
         let mut command = Command::new(path);
-        command.args(arguments).env_clear().stdin(Stdio::null());
+        command.args(arguments).env_clear().env("CARGO_MANIFEST_DIR", ".").stdin(Stdio::null());
         command
     }
 

@@ -1,6 +1,9 @@
 //! Settings: their sources, and the errors for wrong ones.
 
-use dtq_tests::{ProcessOutput, Program, eventually, example, run, temp_dir};
+use std::path::Path;
+use std::process::Command;
+
+use dtq_tests::{ProcessOutput, Program, eventually, example, run, stdout_of, temp_dir};
 use tempfile::TempDir;
 
 /// A folder with this dtq.toml.
@@ -54,6 +57,54 @@ async fn every_place_may_name_the_store() {
     let program = Program::start_in(dir, Program::command(&[]).env("DTQ_URL", ""));
     program.logs("worker started", 1).await;
     assert!(path.join("from-file.db").exists() && !path.join("dtq.db").exists());
+}
+
+/// Runs a program in this folder as a deployment does, without Cargo.
+fn deployed(command: &mut Command, folder: &Path) -> ProcessOutput {
+    run(command.env_remove("CARGO_MANIFEST_DIR").current_dir(folder))
+}
+
+#[test]
+fn a_forgotten_url_creates_no_store() {
+    let dir = temp_dir();
+    let enqueue = || Program::command(&["enqueue", "chore"]);
+    let producer = Program::command_of(env!("CARGO_BIN_EXE_e2e_producer"), &[]);
+    for mut command in [producer, Program::command(&["--until-idle"]), enqueue()] {
+        let ended = deployed(&mut command, dir.path());
+        assert!(ended.code != Some(0) && ended.err.contains("DTQ_URL is not set"), "{ended:?}");
+    }
+    assert_eq!(deployed(&mut Program::command(&["tasks"]), dir.path()).code, Some(0));
+    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
+
+    let error = deployed(&mut enqueue(), dir.path()).err;
+    let remedy = format!("{}; exec \"$0\" enqueue chore", error.split('`').nth(1).unwrap());
+    let mut shell = Program::command_of("/bin/sh", &["-c", &remedy, env!("CARGO_BIN_EXE_e2e_worker")]);
+    assert_eq!(deployed(&mut shell, dir.path()).code, Some(0));
+    assert_eq!(deployed(&mut enqueue(), dir.path()).code, Some(0), "an existing dtq.db opens");
+}
+
+#[test]
+fn the_programs_of_a_workspace_share_the_default_store() {
+    let dir = temp_dir();
+    std::fs::write(dir.path().join("Cargo.lock"), "").unwrap();
+    let cargo_run = |package: &str, arguments: &[&str]| {
+        let folder = dir.path().join(package);
+        std::fs::create_dir(&folder).unwrap();
+        stdout_of(Program::command(arguments).env("CARGO_MANIFEST_DIR", &folder).current_dir(&folder))
+    };
+    let id = cargo_run("web", &["enqueue", "chore"]);
+    assert!(cargo_run("worker", &["list"]).contains(id.trim()));
+    assert!(dir.path().join("dtq.db").exists());
+}
+
+#[test]
+fn a_windows_line_end_is_no_part_of_a_setting() {
+    let dir = folder("");
+    let variables = [("DTQ_URL", "sqlite:shop.db\r"), ("DTQ_CONFIG", "dtq.toml\r"), ("DTQ_CONCURRENCY", "3\r")];
+    stdout_of(Program::command(&["--until-idle"]).envs(variables).current_dir(dir.path()));
+    stdout_of(Program::command(&["enqueue", "chore", "--url", "sqlite:shop.db\r"]).current_dir(dir.path()));
+    let list = stdout_of(Program::command(&["list", "--url", "sqlite:shop.db"]).current_dir(dir.path()));
+    assert!(list.contains("chore") && !dir.path().join("shop.db\r").exists(), "{list}");
 }
 
 #[tokio::test]

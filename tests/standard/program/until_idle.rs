@@ -55,6 +55,18 @@ async fn it_leaves_the_tasks_that_cannot_start(w: &World) {
     assert_eq!((stats.succeeded, stats.unfinished()), (1, 3));
 }
 
+async fn only_the_run_that_leaves_a_dead_letter_fails(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    let refused = fixture.send::<u64>(task("acts").payload(r#"{"folder": ".", "how": "fails"}"#).build()).await;
+    let run = || Program::start(Program::command(&["--until-idle"]).env("DTQ_URL", &fixture.url));
+    let worker = run();
+    assert_eq!(worker.exits().await.0, Some(5), "{}", worker.log());
+    assert_eq!(refused.status().await.unwrap(), Some(Status::DeadLettered));
+
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(run().exits().await.0, Some(0));
+}
+
 async fn a_signal_is_not_reported_as_success(w: &World) {
     let fixture = ProgramFixture::new(w);
     fixture.client.queue(DEFAULT).set_limits(LimitChanges::new().rate(Rate::per_hour(1)), "").await.unwrap();
@@ -86,6 +98,7 @@ async fn it_warns_of_a_misspelt_queue() {
 }
 
 on_all_stores! {
+    only_the_run_that_leaves_a_dead_letter_fails,
     a_signal_is_not_reported_as_success,
     it_waits_for_steps_and_rates,
     it_reclaims_the_tasks_of_a_crashed_run,

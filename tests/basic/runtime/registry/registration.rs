@@ -72,13 +72,17 @@ async fn an_unregistered_task_is_a_permanent_failure(w: &World) {
     worker.stop().await;
 }
 
-async fn a_worker_does_not_start_with_missing_state_or_two_tasks_of_one_name(w: &World) {
+async fn a_worker_does_not_start_with_wrong_state_or_two_tasks_of_one_name(w: &World) {
     let fixture = WorkerFixture::new(w);
     let start = |app| Worker::new(fixture.client.clone(), app, WorkerConfig::new());
     let error = start(App::new()).unwrap_err();
     assert!(matches!(error, WorkerError::Registry(_)), "{error:?}");
     let text = error.to_string();
     assert!(text.contains("Probe") && text.contains("app.state(..)"), "{text}");
+    let mut app = fixture.app();
+    app.state(1_u8).state(2_u8);
+    let text = start(app).unwrap_err().to_string();
+    assert!(text.contains("called twice with the type u8"), "{text}");
     let mut app = fixture.app();
     app.register::<Twin>();
     let text = start(app).unwrap_err().to_string();
@@ -145,6 +149,6 @@ on_all_stores! {
     undecodable_tasks_outlast_an_outage_and_leave_half_of_a_rate,
     arguments_that_no_worker_decodes_are_a_permanent_failure,
     an_unregistered_task_is_a_permanent_failure,
-    a_worker_does_not_start_with_missing_state_or_two_tasks_of_one_name,
+    a_worker_does_not_start_with_wrong_state_or_two_tasks_of_one_name,
     a_task_stored_under_an_old_name_is_run_by_the_new_one,
 }

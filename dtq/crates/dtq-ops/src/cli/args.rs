@@ -31,6 +31,7 @@ Exit codes:
   3    set-up failed
   4    the worker stopped with unfinished or unsettled tasks, or a signal
        stopped it before the end of --until-idle
+  5    --until-idle has left new dead letters
   130  a second signal ended the shutdown early";
 
 /// The command line of a program with tasks.
@@ -69,7 +70,7 @@ pub(super) struct ToolArgs {
 #[derive(Debug, Clone, Default, Args)]
 pub(super) struct StoreArgs {
     /// The store: sqlite:FILE, postgres://... or redis://...
-    /// [env: DTQ_URL] [default: sqlite:dtq.db]
+    /// [env: DTQ_URL] [default: sqlite:dtq.db, if it exists or under Cargo]
     #[arg(long, help_heading = STORE, global = true, verbatim_doc_comment)]
     pub(super) url: Option<String>,
 

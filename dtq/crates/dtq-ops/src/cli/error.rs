@@ -13,6 +13,8 @@ pub(super) mod exit {
     pub(in crate::cli) const SET_UP: u8 = 3;
     /// Some tasks were released unfinished or could not be settled, or a signal ended `--until-idle` early.
     pub(in crate::cli) const NOT_DRAINED: u8 = 4;
+    /// `--until-idle` has left new dead letters.
+    pub(in crate::cli) const DEAD_LETTERS: u8 = 5;
     /// A second signal ended the shutdown early.
     pub(in crate::cli) const INTERRUPTED: u8 = 130;
 }

@@ -100,7 +100,7 @@ impl Session {
             if let Ok(actor) = std::env::var(variable)
                 && !actor.trim().is_empty()
             {
-                return self.client.acting_as(actor);
+                return self.client.acting_as(actor.trim());
             }
         }
         self.client.clone()

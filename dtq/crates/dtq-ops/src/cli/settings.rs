@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use dtq_runtime::client::Client;
 use dtq_runtime::environment::config_file::ConfigFile;
-use dtq_runtime::environment::connect::{default_url, named_config_file};
+use dtq_runtime::environment::connect::named_config_file;
 use dtq_runtime::environment::worker_settings::{SETTINGS, WorkerSetting};
 use dtq_runtime::task::config;
 use dtq_runtime::worker::WorkerConfig;
@@ -25,7 +25,7 @@ use super::log_escaping::{EscapedFields, EscapedJson};
 const ATTEMPT_SPANS: &str = "dtq::attempt=error";
 
 /// A value and its source.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Setting<T> {
     pub(super) value: T,
     pub(super) source: String,
@@ -48,8 +48,8 @@ impl Sources {
         Ok(Self { file, path })
     }
 
-    /// Returns the store's URL. An empty URL counts as not set, so that the next source applies.
-    pub(super) fn url(&self, args: &StoreArgs) -> Result<Setting<String>, String> {
+    /// Returns the store's URL, if one is set. An empty URL counts as not set, so that the next source applies.
+    pub(super) fn url(&self, args: &StoreArgs) -> Result<Option<Setting<String>>, String> {
         let is_set = |url: &Setting<String>| !url.value.is_empty();
         let flag = args.url.clone().filter(|url| !url.is_empty());
         let has_flag = flag.is_some();
@@ -67,13 +67,9 @@ impl Sources {
                     in_file.source
                 ));
             }
-            return Ok(url);
+            return Ok(Some(url));
         }
-        if let Some(url) = in_file {
-            return Ok(url);
-        }
-        let value = default_url().map_err(|error| error.to_string())?;
-        Ok(Setting { value, source: "the default".into() })
+        Ok(in_file)
     }
 
     /// Returns the URL of the client that the program has set. A setting with another URL is an error.
@@ -126,7 +122,7 @@ fn flag_or_variable<T: Variable>(name: &str, flag: Option<T>) -> Result<Option<S
         return Ok(Some(Setting { value, source: format!("--{name}") }));
     }
     let source = variable(name);
-    let Some(text) = std::env::var_os(&source) else { return Ok(None) };
+    let Some(text) = dtq_runtime::environment::variable(&source) else { return Ok(None) };
     let value = T::read(text).ok_or_else(|| format!("{name} (from {source}): the value is not valid UTF-8"))?;
     Ok(Some(Setting { value, source }))
 }

@@ -12,7 +12,7 @@ use super::settings::{Setting, Sources};
 /// The URL of the store, with the settings that it comes from.
 pub(super) struct StoreSettings {
     pub(super) sources: Sources,
-    url: Setting<String>,
+    url: Option<Setting<String>>,
     connect: Connect,
 }
 
@@ -20,32 +20,39 @@ impl StoreSettings {
     pub(super) fn read(args: &StoreArgs, connect: Connect) -> CliResult<Self> {
         let sources = Sources::read(args).map_err(CliError::usage)?;
         let url = match Client::of_process() {
-            Some(client) => sources.url_of(&client, args),
+            Some(client) => sources.url_of(&client, args).map(Some),
             None => sources.url(args),
         };
         let url = url.map_err(CliError::usage)?;
         Ok(Self { sources, url, connect })
     }
 
+    /// Returns the URL that is set, or else the default. A command that needs no store works without either.
+    fn url(&self) -> CliResult<Setting<String>> {
+        let default = || Ok(Setting { value: connect::default_url()?, source: "the default".into() });
+        self.url.clone().map_or_else(default, Ok).map_err(|error: StoreError| CliError::usage(error))
+    }
+
     /// Returns `None` if the store is not on Postgres.
     pub(super) fn postgres_client(&self) -> CliResult<Option<Client>> {
-        if connect::is_postgres(&self.url.value) { Ok(Some(self.client()?)) } else { Ok(None) }
+        if connect::is_postgres(&self.url()?.value) { Ok(Some(self.client()?)) } else { Ok(None) }
     }
 
     /// Returns an error if the file or the tables of the store do not exist, so that a mistyped URL creates none.
     /// Also refuses a migration that could shut out running programs.
     pub(super) fn check_exists(&self) -> CliResult {
+        let url = self.url()?;
         let no_store = |place: &str, other_remedy: &str| {
             CliError::failure(format!(
                 "there is no store at {place} (from {}): no task has been enqueued there yet. Select another store \
                  with --url{other_remedy}",
-                self.url.source
+                url.source
             ))
         };
         let Some(client) = self.postgres_client()? else {
-            return match connect::missing_file(&self.url.value) {
+            return match connect::missing_file(&url.value) {
                 Some(file) => Err(no_store(&file.display().to_string(), "")),
-                None if connect::is_outdated_file(&self.url.value, true) => Err(outdated()),
+                None if connect::is_outdated_file(&url.value, true) => Err(outdated()),
                 None => Ok(()),
             };
         };
@@ -62,7 +69,7 @@ impl StoreSettings {
     /// Like [`check_exists`](Self::check_exists), for a check before a deployment. The old programs must still start
     /// after it, so it also refuses to migrate a file that is not in use.
     pub(super) fn check_current(&self) -> CliResult {
-        if connect::is_outdated_file(&self.url.value, false) { Err(outdated()) } else { self.check_exists() }
+        if connect::is_outdated_file(&self.url()?.value, false) { Err(outdated()) } else { self.check_exists() }
     }
 
     /// Returns the client that the program has set, or else a new one.
@@ -70,8 +77,8 @@ impl StoreSettings {
         if let Some(client) = Client::of_process() {
             return Ok(client);
         }
-        let source = &self.url.source;
-        (self.connect)(&self.url.value).map_err(|error| match error {
+        let Setting { value, source } = self.url()?;
+        (self.connect)(&value).map_err(|error| match error {
             StoreError::InvalidConfig(problem) => CliError::usage(problem),
             error => CliError::usage(format!("url (from {source}): {error}")),
         })

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use dtq_core::internal::boxed;
 use dtq_runtime::client::Client;
@@ -66,6 +66,7 @@ fn work(
     if let Some(address) = address {
         tracing::info!("dashboard and HTTP API on http://{address}/");
     }
+    let began = Instant::now();
     let starting = handlers.spawn(boxed(worker.start()));
     let started = control.block_on(async {
         tokio::select! {
@@ -89,7 +90,7 @@ fn work(
             std::future::pending().await
         };
         tokio::select! {
-            code = run_and_stop(running, signals, settings.until_idle) => code,
+            code = run_and_stop(running, signals, settings.until_idle, began) => code,
             code = follow => code,
         }
     });
@@ -97,12 +98,12 @@ fn work(
 }
 
 /// Runs the worker until a signal arrives, a service fails or `until_idle` applies. Returns the exit code.
-async fn run_and_stop(running: RunningWorker, mut signals: Signals, until_idle: bool) -> u8 {
+async fn run_and_stop(running: RunningWorker, mut signals: Signals, until_idle: bool, began: Instant) -> u8 {
     // A script must not mistake a signal for the end of the work.
-    let is_cut_short = tokio::select! {
-        () = signals.next() => until_idle,
-        () = running.service_failed() => false,
-        () = running.idle(), if until_idle => false,
+    let code = tokio::select! {
+        () = signals.next() => if until_idle { exit::NOT_DRAINED } else { 0 },
+        () = running.service_failed() => exit::FAILURE,
+        code = boxed(work_until_idle(&running, began)), if until_idle => code,
     };
     systemd::stopping();
     let second_signal = async {
@@ -115,10 +116,10 @@ async fn run_and_stop(running: RunningWorker, mut signals: Signals, until_idle: 
         report = boxed(running.stop()) => {
             if report.service_failed {
                 exit::FAILURE
-            } else if !report.drained || is_cut_short {
+            } else if !report.drained {
                 exit::NOT_DRAINED
             } else {
-                0
+                code
             }
         }
         () = second_signal => {
@@ -126,6 +127,22 @@ async fn run_and_stop(running: RunningWorker, mut signals: Signals, until_idle: 
                 "second signal: exiting at once; other workers reclaim unfinished tasks when their leases expire"
             );
             exit::INTERRUPTED
+        }
+    }
+}
+
+/// Waits until the worker is idle, and returns the exit code for the work since `began`.
+async fn work_until_idle(running: &RunningWorker, began: Instant) -> u8 {
+    running.idle().await;
+    match running.dead_letters_since(began).await {
+        Ok(0) => 0,
+        Ok(count) => {
+            tracing::error!(count, "tasks have become dead letters; the `failures` command shows why");
+            exit::DEAD_LETTERS
+        }
+        Err(error) => {
+            tracing::error!(%error, "dead letters could not be counted");
+            exit::FAILURE
         }
     }
 }

@@ -3,8 +3,10 @@
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
+use crate::environment::variable;
+
 static DEFAULT: LazyLock<Arc<str>> = LazyLock::new(|| {
-    let named = std::env::var("DTQ_ACTOR").ok().filter(|name| !name.trim().is_empty());
+    let named = variable("DTQ_ACTOR").and_then(|name| name.into_string().ok()).filter(|name| !name.is_empty());
     let program =
         || Path::new(&std::env::args_os().next()?).file_stem().map(|name| name.to_string_lossy().into_owned());
     named.or_else(program).unwrap_or_else(|| "unknown".into()).into()

@@ -264,7 +264,8 @@ impl Client {
     ///    futures that handlers and tests spawn.
     /// 3. It is the process-wide client of [`Client::make_current`], or else the client of the process's workers.
     /// 4. A process-wide client is created from `DTQ_URL`, or else from `url` in the settings file (`DTQ_CONFIG` or
-    ///    `dtq.toml`), or else for the file `dtq.db` in the working directory.
+    ///    `dtq.toml`), or else for an existing `dtq.db` in the working directory. Under `cargo run` and `cargo test`,
+    ///    the last choice is `dtq.db` in the root of the workspace, which is created if necessary.
     ///
     /// # Errors
     /// Returns [`StoreError::NoCurrentClient`] instead of guessing:
@@ -276,7 +277,7 @@ impl Client {
     ///   keeps a test from reaching a real store by accident.
     ///
     /// Returns the errors of [`Client::connect`] if the client has to be created, and [`StoreError::Unusable`] if
-    /// `dtq.toml` is needed but cannot be read.
+    /// rule 4 finds no store, or needs a `dtq.toml` that cannot be read.
     pub fn current() -> Result<Self, StoreError> {
         current::get(defaults::Purpose::Other)
     }
@@ -474,7 +475,7 @@ impl Client {
     /// Returns an error if a setting has a different URL from this client. An empty URL counts as not set.
     #[doc(hidden)]
     pub fn check_url(&self, url: &str, source: &str) -> Result<(), StoreError> {
-        if url.is_empty() || url == self.url() {
+        if url.is_empty() || url.trim() == self.url().trim() {
             return Ok(());
         }
         Err(self.unusable(format!(

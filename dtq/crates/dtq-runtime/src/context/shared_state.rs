@@ -35,11 +35,15 @@ impl fmt::Debug for StateType {
 pub(crate) struct States {
     /// An `Arc<T>` for each type `T`. Unlike `T` itself, it can be the target of a downcast even if `T` is not sized.
     values: HashMap<TypeId, Arc<dyn Any + Send + Sync>>,
+    /// The name of a type whose value was replaced. Only a test may do that.
+    pub(crate) replaced: Option<&'static str>,
 }
 
 impl States {
     pub(crate) fn put<T: Send + Sync + 'static>(&mut self, value: T) {
-        self.values.insert(TypeId::of::<T>(), Arc::new(Arc::new(value)));
+        if self.values.insert(TypeId::of::<T>(), Arc::new(Arc::new(value))).is_some() {
+            self.replaced = Some(std::any::type_name::<T>());
+        }
     }
 
     /// Returns the value that was added as a `T`, an `Arc<T>` or a `Box<T>`, in this order.

@@ -19,14 +19,16 @@ use dtq_sqlite::SqliteStore;
 #[cfg(feature = "sqlite")]
 pub use dtq_sqlite::Synchronous;
 
-/// Default store URL.
-pub const DEFAULT_URL: &str = "sqlite:dtq.db";
+use super::variable;
+
+/// The file of the default store.
+const DEFAULT_FILE: &str = "dtq.db";
 
 /// The environment variable that names the store.
 pub const URL_VARIABLE: &str = "DTQ_URL";
 
 /// Returns the configured store URL: `DTQ_URL`, then the `url` of the settings file (with the `cli` feature), then
-/// [`DEFAULT_URL`].
+/// [`default_url`].
 ///
 /// # Errors
 /// Returns an error if the settings file cannot be read, or if [`default_url`] does.
@@ -38,27 +40,41 @@ pub fn configured_url() -> Result<String, StoreError> {
 }
 
 pub(crate) fn url_from_variable() -> Result<Option<String>, StoreError> {
-    let Some(url) = std::env::var_os(URL_VARIABLE).filter(|url| !url.is_empty()) else { return Ok(None) };
+    let Some(url) = variable(URL_VARIABLE).filter(|url| !url.is_empty()) else { return Ok(None) };
     url.into_string().map(Some).map_err(|_| unusable(URL_VARIABLE, "the value is not valid UTF-8"))
 }
 
-/// Returns [`DEFAULT_URL`].
+/// Returns the URL of `dtq.db` in the working directory if that file exists. Otherwise the programs that Cargo starts
+/// share one in the root of their workspace.
 ///
 /// # Errors
-/// Returns an error if the program has the `postgres` feature and a Postgres database. Its tasks would go to a local
-/// file that no worker reads.
+/// Returns an error if there is no such file and Cargo has not started the program, or if the program has the
+/// `postgres` feature and a Postgres database. Its tasks would go to a file that no worker reads.
 pub fn default_url() -> Result<String, StoreError> {
+    let url_in = |folder: &Path| format!("sqlite:{}", folder.join(DEFAULT_FILE).display());
+    let here = url_in(Path::new(""));
     if cfg!(feature = "postgres") && std::env::var("DATABASE_URL").is_ok_and(|url| is_postgres(&url)) {
         let detail = "it is only the default, and DATABASE_URL names a Postgres database; set DTQ_URL to the store \
                       that you want, or call `Client::connect(url)?.make_current()?`";
-        return Err(unusable(DEFAULT_URL, detail));
+        return Err(unusable(&here, detail));
     }
-    Ok(DEFAULT_URL.into())
+    if Path::new(DEFAULT_FILE).exists() {
+        return Ok(here);
+    }
+    let Some(package) = variable("CARGO_MANIFEST_DIR") else {
+        let detail = format!(
+            "it does not exist, and DTQ_URL is not set; give all of your programs the same URL, such as \
+             `export DTQ_URL={:?}`",
+            url_in(&std::env::current_dir().unwrap_or_default())
+        );
+        return Err(unusable(&here, &detail));
+    };
+    Ok(Path::new(&package).ancestors().find(|folder| folder.join("Cargo.lock").exists()).map_or(here, url_in))
 }
 
 /// Returns the settings file that `DTQ_CONFIG` names in place of dtq.toml.
 pub fn named_config_file() -> Option<std::path::PathBuf> {
-    std::env::var_os("DTQ_CONFIG").filter(|name| !name.is_empty()).map(Into::into)
+    variable("DTQ_CONFIG").filter(|name| !name.is_empty()).map(Into::into)
 }
 
 #[cfg(feature = "cli")]
@@ -100,7 +116,7 @@ pub(crate) fn reject_file_with_options() -> Result<(), String> {
 /// When the URL is invalid, or its file cannot be opened. The error does not contain an invalid URL, which may include
 /// a password.
 pub fn open(url: &str) -> Result<Arc<dyn Store>, StoreError> {
-    let (scheme, rest) = url.split_once(':').unwrap_or_default();
+    let (scheme, rest) = url.trim().split_once(':').unwrap_or_default();
     let scheme = scheme.to_ascii_lowercase();
     // The Redis store reads what follows a '+', as in `redis+sentinel`.
     let is_redis = matches!(scheme.split('+').next(), Some("redis" | "rediss" | "valkey" | "valkeys" | "unix"));
@@ -117,7 +133,9 @@ pub fn open(url: &str) -> Result<Arc<dyn Store>, StoreError> {
 
 /// Returns true if a URL names a Postgres database.
 pub fn is_postgres(url: &str) -> bool {
-    url.split_once(':').is_some_and(|(scheme, _)| matches!(&*scheme.to_ascii_lowercase(), "postgres" | "postgresql"))
+    url.trim()
+        .split_once(':')
+        .is_some_and(|(scheme, _)| matches!(&*scheme.to_ascii_lowercase(), "postgres" | "postgresql"))
 }
 
 /// Returns the file of a SQLite URL if that file does not exist.
@@ -136,7 +154,7 @@ pub fn is_outdated_file(url: &str, only_if_in_use: bool) -> bool {
 }
 
 fn sqlite_file(url: &str) -> Option<&Path> {
-    let (scheme, rest) = url.split_once(':')?;
+    let (scheme, rest) = url.trim().split_once(':')?;
     let path = sqlite_path(rest, cfg!(windows)).ok()?;
     (scheme.eq_ignore_ascii_case("sqlite") && path != ":memory:").then(|| Path::new(path))
 }
@@ -189,7 +207,7 @@ pub(crate) fn in_memory(clock: dtq_core::internal::clock::Clock) -> Result<Arc<d
 /// Creates a store in the Postgres database at a URL.
 #[cfg(feature = "postgres")]
 pub(crate) fn postgres(url: &str, options: PostgresOptions) -> Result<Arc<dyn Store>, StoreError> {
-    Ok(dtq_postgres::PostgresStore::new(url, options)?.into())
+    Ok(dtq_postgres::PostgresStore::new(url.trim(), options)?.into())
 }
 
 /// Opens and locks a SQLite file, to import it.
@@ -210,10 +228,10 @@ pub fn import_source(file: &Path) -> Result<Box<dyn ImportSource>, StoreError> {
 #[cfg(feature = "redis")]
 pub(crate) fn redis(url: &str, options: RedisOptions) -> Result<Arc<dyn Store>, StoreError> {
     // If no URL is set, a program's own connect function receives the default, which names a SQLite file.
-    if url == DEFAULT_URL {
+    if sqlite_file(url).is_some() {
         return Err(unusable(url, &format!("this program needs a Redis server: set {URL_VARIABLE} to its URL")));
     }
-    Ok(RedisStore::connect(url, options)?.into())
+    Ok(RedisStore::connect(url.trim(), options)?.into())
 }
 
 /// Opens the server at a URL for messages that dtq did not write.

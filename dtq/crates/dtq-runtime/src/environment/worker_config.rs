@@ -99,7 +99,7 @@ impl Default for WorkerConfig {
             stall_timeout: Duration::from_secs(120),
             retention_size: None,
             unknown_task_timeout: Duration::from_secs(24 * 3600),
-            version: std::env::var("DTQ_VERSION").unwrap_or_default(),
+            version: super::variable("DTQ_VERSION").unwrap_or_default().display().to_string(),
             subscribe_url: None,
         }
     }

@@ -110,6 +110,16 @@ pub enum RegistryError {
         /// The type's name.
         state: &'static str,
     },
+    /// The program provides two values of one type as shared state.
+    #[error(
+        "app.state(..) was called twice with the type {state}, and tasks could get only one of the values: remove one \
+         call, or give one value a type of its own, such as `struct Replica({state});`"
+    )]
+    #[non_exhaustive]
+    RepeatedState {
+        /// The type's name.
+        state: &'static str,
+    },
     /// A name is invalid.
     #[error("the task at {location}: {error}")]
     #[non_exhaustive]
@@ -314,8 +324,11 @@ impl Registry {
         specs
     }
 
-    /// Checks that the program provides the shared state of every task.
+    /// Checks that the program provides the shared state of every task, and each type only once.
     pub(crate) fn check_state(&self, states: &States) -> Result<(), RegistryError> {
+        if let Some(state) = states.replaced {
+            return Err(RegistryError::RepeatedState { state });
+        }
         for registration in self.iter() {
             if let Some(missing) = registration.state.iter().find(|state| !states.contains(state)) {
                 return Err(RegistryError::MissingState { task: registration.def.name, state: missing.name() });

@@ -66,8 +66,8 @@ impl App {
         Self::default()
     }
 
-    /// Adds shared state for handlers that take `#[state]` of this type. A second value of the same type
-    /// replaces the first.
+    /// Adds shared state for handlers that take `#[state]` of this type. A worker refuses to start with two values of
+    /// the same type.
     ///
     /// An `Arc<T>` or a `Box<T>` also serves handlers that take `&T`. For `#[state] mailer: &dyn Mailer`, call
     /// `app.state::<Arc<dyn Mailer>>(Arc::new(smtp))`.

@@ -90,7 +90,7 @@ impl Worker {
     ///
     /// # Errors
     /// - [`WorkerError::Registry`] if there is nothing to run, two tasks have the same name, a schedule or the
-    ///   [configuration](crate::Config) is invalid, or a task needs state that `app` lacks.
+    ///   [configuration](crate::Config) is invalid, or `app` lacks a task's state or has it twice.
     /// - [`WorkerError::Config`] if a setting is out of range.
     /// - `WorkerError::Subscriber` if a subscriber is invalid or has no server to read from.
     /// - [`WorkerError::Store`] if the [URL for subscribers](WorkerConfig::subscribe_url) is invalid.
@@ -351,6 +351,17 @@ impl RunningWorker {
             tracing::error!(error = message, remedy, "outbox cannot be relayed");
             self.service_failed.cancel();
         }
+    }
+
+    /// Counts the dead letters that the worker's queues have gained since `began`.
+    #[doc(hidden)]
+    pub async fn dead_letters_since(&self, began: std::time::Instant) -> Result<u64, StoreError> {
+        let since = self.worker.store().now().await?.minus(began.elapsed());
+        let mut count = 0;
+        for queue in self.worker.config.queue_names() {
+            count += self.worker.client.queue(queue).dead_letters().finished_since(since).count().await?;
+        }
+        Ok(count)
     }
 
     /// Returns the worker's id, which is random for each start.

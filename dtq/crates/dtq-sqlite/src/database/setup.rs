@@ -1,7 +1,11 @@
 //! Opens and configures connections.
 
+use std::fs::File;
+use std::path::Path;
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use dtq_core::internal::lock;
 use rusqlite::config::DbConfig;
 use rusqlite::{ErrorCode, MAIN_DB, OpenFlags};
 
@@ -32,7 +36,10 @@ pub(crate) fn writer(location: &Location, options: &SqliteOptions, limit: Durati
     locks::wait_up_to(limit);
     #[allow(unused_mut, reason = "only newer versions of rusqlite need it")]
     let mut conn = match location {
-        Location::File(path) => rusqlite::Connection::open_with_flags(path, flags())?,
+        Location::File(path) => {
+            create_private(path);
+            rusqlite::Connection::open_with_flags(path, flags())?
+        }
         Location::Memory => rusqlite::Connection::open_in_memory()?,
     };
     conn.busy_handler(Some(locks::handler))?;
@@ -79,6 +86,20 @@ pub(crate) fn reader(location: &Location, options: &SqliteOptions, limit: Durati
     Ok(conn)
 }
 
+/// Creates a missing file that only its owner can read. SQLite gives the side files the same permissions. If this
+/// fails, SQLite reports that it cannot open the file.
+fn create_private(path: &Path) {
+    // Closing a file releases all locks of the process on it, so no connection may open it before that.
+    static CREATING: Mutex<()> = Mutex::new(());
+    let _creating = lock(&CREATING);
+    if !path.exists() {
+        let mut options = File::options();
+        #[cfg(unix)]
+        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+        drop(options.append(true).create(true).open(path));
+    }
+}
+
 /// Returns true if the file or its write-ahead log cannot be written. Only a write transaction reveals the latter, so
 /// this takes the write lock for a moment if it is free. SQLite reports a read-only log before it asks for the lock.
 fn is_read_only(conn: &rusqlite::Connection) -> bool {
@@ -90,7 +111,7 @@ fn is_read_only(conn: &rusqlite::Connection) -> bool {
 /// Without mutexes, because each connection stays on its own thread. Without URIs, so that paths have no special
 /// characters.
 fn flags() -> OpenFlags {
-    OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE | OpenFlags::SQLITE_OPEN_NO_MUTEX
+    OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX
 }
 
 fn set_up(conn: &rusqlite::Connection) -> JobResult<()> {
