@@ -47,7 +47,7 @@ fn the_runbook_has_the_warnings_of_sqlite() {
 #[test]
 fn the_runbook_has_the_warnings_of_redis() {
     assert_quoted(literals("dtq/crates/dtq-redis/src/operations/probe.rs"), |literal| {
-        literal.follows(&["let danger", "let unknown"]) || literal.code_before.ends_with("StoreWarning::new(")
+        literal.follows(&["let danger"]) || literal.code_before.ends_with("StoreWarning::new(")
     });
 }
 

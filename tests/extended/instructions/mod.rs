@@ -23,7 +23,7 @@ const SUCCESS: Transition = Transition::Succeeded { result: None };
 async fn per_task(run: impl AsyncFn(&RedisServer, usize)) -> u64 {
     let count = async |tasks| {
         let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("extended/instructions/callgrind.sh");
-        let server = ServerConfig::default().program(program).start().unwrap();
+        let server = ServerConfig::default().args(&["--appendonly", "no"]).program(program).start().unwrap();
         run(&server, tasks).await;
         // The server exits without a reply.
         let _ = server.try_command::<()>(&["SHUTDOWN", "NOSAVE"]);

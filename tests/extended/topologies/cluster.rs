@@ -219,13 +219,14 @@ async fn missing_replicas_and_required_coverage_are_reported() {
 #[tokio::test]
 async fn the_settings_of_each_node_are_checked() {
     let w = World::cluster().await;
-    assert_eq!(warnings(&w.store()).await.matches("append-only").count(), 1);
+    let connected = w.store();
+    connected.probe().await.unwrap();
     let node = w.server_of("c");
     let host = format!("127.0.0.1:{}", w.server_of("c").port());
     node.command::<()>(&["CONFIG", "SET", "maxmemory", "1gb", "maxmemory-policy", "allkeys-lru"]);
-    let error = w.store().probe().await.unwrap_err().to_string();
+    let error = connected.probe().await.unwrap_err().to_string();
     assert!(error.contains(&format!("(node {host})")) && error.contains("allkeys-lru"), "{error}");
-    assert!(w.store().describe().await.unwrap().settings.contains(&("fullest_node", host)));
+    assert!(connected.describe().await.unwrap().settings.contains(&("fullest_node", host)));
     let error = store(&node.url()).probe().await.unwrap_err().to_string();
     assert!(error.contains("write redis+cluster://"), "{error}");
     assert!(w.store().broker().is_none());

@@ -16,7 +16,8 @@ pub enum Appendonly {
     No,
 }
 
-/// The settings of a server. By default it has the system clock, a folder on disk, and no persistence.
+/// The settings of a server. By default it has the system clock, a folder on disk, and an append-only file that
+/// it never syncs.
 #[derive(Debug, Clone, Default)]
 #[must_use]
 pub struct ServerConfig {
@@ -76,6 +77,11 @@ impl ServerConfig {
             Appendonly::Everysec => self.args(&["--appendonly", "yes", "--appendfsync", "everysec"]),
             Appendonly::No => self.args(&["--appendonly", "no"]),
         }
+    }
+
+    /// Returns the value of the last `--appendonly` argument.
+    pub(super) fn appendonly_argument(&self) -> Option<&str> {
+        self.arguments.array_windows().rfind(|[name, _]| name == "--appendonly").map(|[_, value]| value.as_str())
     }
 
     pub(super) fn file(mut self, name: &'static str, content: String) -> Self {

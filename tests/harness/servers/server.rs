@@ -108,6 +108,9 @@ impl RedisServer {
         if !self.config.arguments.iter().any(|argument| argument == "--save") {
             command.args(["--save", ""]);
         }
+        if self.config.appendonly_argument().is_none() && !self.config.arguments.contains(&"--sentinel".into()) {
+            command.args(["--appendonly", "yes", "--appendfsync", "no"]);
+        }
         if let Some(port) = self.tls_port {
             command.args(["--tls-port", &port.to_string()]);
         }
@@ -181,12 +184,17 @@ impl RedisServer {
 
     /// Returns the URL for the default user.
     pub fn url(&self) -> String {
-        format!("redis://127.0.0.1:{}/", self.port)
+        format!("redis://127.0.0.1:{}/{}", self.port, self.url_options())
+    }
+
+    /// Returns the end of a URL that accepts this server's persistence.
+    pub fn url_options(&self) -> &'static str {
+        if self.config.appendonly_argument() == Some("no") { "?allow_no_aof=true" } else { "" }
     }
 
     /// Returns the URL with `user:password`, or `:password`.
     pub fn url_as(&self, credentials: &str) -> String {
-        format!("redis://{credentials}@127.0.0.1:{}/", self.port)
+        format!("redis://{credentials}@127.0.0.1:{}/{}", self.port, self.url_options())
     }
 
     /// Returns the URL for the `dtq` user. It uses TLS if the server has it.

@@ -6,11 +6,6 @@ use dtq_tests::{info, queue, task, with};
 use super::same_in_a_users_program;
 use super::*;
 
-/// A store without problems.
-async fn sound_redis() -> World {
-    World::redis_with(&["--appendonly", "yes"]).await
-}
-
 async fn a_sound_store_is_fine(w: &World) {
     let fixture = ProgramFixture::new(w);
     w.create_as(Status::Queued, task("a")).await;
@@ -199,56 +194,53 @@ mod redis {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn functions_that_hang_are_found() {
-        super::functions_that_hang_are_found(&sound_redis().await).await;
+        super::functions_that_hang_are_found(&World::redis().await).await;
     }
 
     #[tokio::test]
     async fn a_held_group_is_found_and_the_remedy_releases_it() {
-        super::a_held_group_is_found_and_the_remedy_releases_it(&sound_redis().await).await;
+        super::a_held_group_is_found_and_the_remedy_releases_it(&World::redis().await).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_stalled_worker_is_found() {
-        super::a_stalled_worker_is_found(&sound_redis().await).await;
+        super::a_stalled_worker_is_found(&World::redis().await).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn dead_letters_are_pointed_out() {
-        super::dead_letters_are_pointed_out(&sound_redis().await).await;
+        super::dead_letters_are_pointed_out(&World::redis().await).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn tasks_that_no_live_worker_knows_are_found() {
-        super::tasks_that_no_live_worker_knows_are_found(&sound_redis().await).await;
+        super::tasks_that_no_live_worker_knows_are_found(&World::redis().await).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_sound_store_is_fine() {
-        super::a_sound_store_is_fine(&sound_redis().await).await;
+        super::a_sound_store_is_fine(&World::redis().await).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_queue_that_no_worker_reads_is_found() {
-        super::a_queue_that_no_worker_reads_is_found(&sound_redis().await).await;
+        super::a_queue_that_no_worker_reads_is_found(&World::redis().await).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn settings_that_endanger_tasks_are_found_with_what_to_do() {
-        for (arguments, code, [problem, remedy]) in [
-            (&["--appendonly", "no"][..], 0, ["append-only persistence is off", "CONFIG SET appendonly yes"]),
-            (
-                &["--appendonly", "yes", "--maxmemory-policy", "allkeys-lru"],
-                1,
-                ["CONFIG SET maxmemory-policy noeviction", "configuration file"],
-            ),
+        for (name, value, problem) in [
+            ("appendonly", "no", "CONFIG SET appendonly yes"),
+            ("maxmemory-policy", "allkeys-lru", "CONFIG SET maxmemory-policy noeviction"),
         ] {
-            let w = World::redis_with(arguments).await;
+            let w = World::redis().await;
+            w.server().command::<()>(&["CONFIG", "SET", name, value]);
             let ended = ProgramFixture::new(&w).dtq(&["doctor", "--json"]);
-            assert_eq!(ended.code, Some(code), "{ended:?}");
+            assert_eq!(ended.code, Some(1), "{ended:?}");
             let look = json_lines(&ended.out).into_iter().find(|look| look["remedy"].is_string()).unwrap();
             assert_eq!(look["check"], "store", "{look}");
             assert!(look["facts"]["Error"].as_str().unwrap().contains(problem), "{look}");
-            assert!(look["remedy"].as_str().unwrap().contains(remedy), "{look}");
+            assert!(look["remedy"].as_str().unwrap().contains("configuration file"), "{look}");
         }
     }
 }

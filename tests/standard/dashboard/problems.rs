@@ -23,8 +23,7 @@ async fn minutes(w: &World, count: usize, succeeded: u64, failed: u64) {
 }
 
 /// Returns the levels and the headlines of the findings on the overview, after checking that `doctor` has the same in
-/// the same order, and that the metrics count the same problems. Leaves out that the servers of the tests have no
-/// append-only file.
+/// the same order, and that the metrics count the same problems.
 pub(super) async fn findings(w: &World) -> Vec<(&'static str, String)> {
     let page = open(w, "/overview?problems=all").await;
     let headings = between(&page.html, "<h1 class=\"", "</h1>").chain(between(&page.html, "<h2 class=\"", "</h2>"));
@@ -45,7 +44,6 @@ pub(super) async fn findings(w: &World) -> Vec<(&'static str, String)> {
     let counts = metrics.lines().filter(|line| line.starts_with("dtq_problems{"));
     let count: usize = counts.map(|line| line.rsplit_once(' ').unwrap().1.parse::<usize>().unwrap()).sum();
     assert_eq!(count, found.iter().filter(|(level, _)| *level == "problem").count(), "{metrics}");
-    found.retain(|(_, headline)| headline != "The store is at risk.");
     found
 }
 

@@ -54,10 +54,9 @@ async fn a_file_that_can_lose_commits() {
 }
 
 #[tokio::test]
-async fn a_foreign_key_on_a_redis_server_without_persistence() {
-    let w = &World::redis_with(&["--appendonly", "no"]).await;
+async fn a_foreign_key_on_a_redis_server() {
+    let w = &World::redis().await;
     w.enqueue(task("a")).await;
     w.server().command::<()>(&["SET", "dtq:{default}:counters", "text"]);
     assert_remedy(client(w), "default cannot be read.", "RENAME").await;
-    assert_remedy(client(w), "append-only persistence is off", "CONFIG SET appendonly yes").await;
 }

@@ -44,7 +44,7 @@ impl Site {
         let server = RedisServer::start_with(arguments);
         let proxy = Proxy::to(server.port()).await.unwrap();
         let mut fixture = ProgramFixture::at(server.url());
-        fixture.url = proxy.url();
+        fixture.url = proxy.url() + server.url_options();
         Self { server, proxy, fixture }
     }
 
@@ -79,12 +79,7 @@ fn outages(program: &Program) -> usize {
 
 /// The warnings and errors in the log.
 fn troubles(program: &Program) -> Vec<String> {
-    [" WARN ", "ERROR "].iter().flat_map(|level| program.lines(level)).filter(|line| !is_of_the_start(line)).collect()
-}
-
-/// Redis warns about the settings of a test server.
-fn is_of_the_start(line: &str) -> bool {
-    line.contains("append-only persistence is off")
+    [" WARN ", "ERROR "].iter().flat_map(|level| program.lines(level)).collect()
 }
 
 /// The resources that a worker process uses during a fault.

@@ -49,6 +49,21 @@ async fn a_worker_that_was_started_before_redis_works_when_it_is_there() {
     assert_works(&program_fixture, &program).await;
 }
 
+#[tokio::test]
+async fn a_worker_that_was_started_before_redis_checks_its_settings() {
+    let mut server = RedisServer::start_with(&["--maxmemory-policy", "volatile-lru"]);
+    let fixture = ProgramFixture::at(server.url());
+    server.kill().unwrap();
+    let program = Program::start(Program::command(&[]).env("DTQ_URL", &fixture.url));
+    program.logs("the worker will wait for it", 1).await;
+    server.start_again().unwrap();
+    program.logs("its maxmemory-policy is volatile-lru", 1).await;
+    assert_eq!(server.keys(), [""; 0]);
+
+    server.command::<()>(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
+    assert_works(&fixture, &program).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_worker_that_is_idle_says_nothing_and_connects_no_more() {
     let site = Site::new().await;
@@ -110,7 +125,7 @@ async fn a_restart_with_a_sync_each_second_keeps_what_is_older() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restart_without_persistence_loses_tasks_and_no_worker() {
-    restart(&[], false).await;
+    restart(&["--appendonly", "no"], false).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

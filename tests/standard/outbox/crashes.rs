@@ -184,12 +184,17 @@ mod redis_only {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_server_that_evicts_keys_with_a_time_to_live_keeps_the_receipts() {
-        let w = World::redis_with(&["--maxmemory-policy", "volatile-lru"]).await;
+        let w = World::redis().await;
         let f = Fixture::new(&w).await;
         f.commit(numbered::enqueue(0, 1)).await;
         f.relay().await;
-        for limit in ["1", "0"] {
-            w.server().command::<()>(&["CONFIG", "SET", "maxmemory", limit]);
+        for (name, value) in [
+            ("maxmemory-policy", "volatile-lru"),
+            ("maxmemory", "1"),
+            ("maxmemory", "0"),
+            ("maxmemory-policy", "noeviction"),
+        ] {
+            w.server().command::<()>(&["CONFIG", "SET", name, value]);
             w.server().keys();
         }
 

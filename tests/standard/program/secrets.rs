@@ -46,7 +46,6 @@ impl<'a> Service<'a> {
         if service.is_on_redis() {
             // The append-only file also has the values that are deleted before the dump.
             world.server().command::<()>(&["CONFIG", "SET", "rdbcompression", "no"]);
-            world.server().command::<()>(&["CONFIG", "SET", "appendonly", "yes"]);
         }
         service
     }

@@ -1,41 +1,66 @@
 //! Server settings that users should know of, and passwords that must not be shown.
 
+use dtq::publish::{Destination, OutgoingMessage, Publisher};
 use dtq::store::redis::{RedisOptions, RedisStore};
 use dtq::store::{AdminStore, EnqueueOutcome, PruneRequest, Store, StoreError, TaskStore};
-use dtq_tests::{RedisServer, claim_request, promptly, task, worker_rights};
+use dtq_tests::{RedisServer, claim_request, eventually, promptly, task, worker_rights};
 
 fn store(url: &str) -> RedisStore {
     RedisStore::connect(url, RedisOptions::default()).unwrap()
 }
 
+/// Asserts that a new client is refused and stores nothing, unless its URL has `option`.
+async fn assert_refused_without(option: &str, server: &RedisServer, url: &str, words: &str) {
+    let error = store(url).enqueue(vec![task("a").build()]).await.unwrap_err();
+    assert!(matches!(error, StoreError::Unusable { .. }), "{error:?}");
+    assert!(error.to_string().contains(words) && error.to_string().contains(option), "{error}");
+    assert_eq!(server.keys(), [""; 0]);
+
+    let accepting = store(&format!("{url}?{option}"));
+    assert_eq!(accepting.probe().await.unwrap(), []);
+    accepting.enqueue(vec![task("a").build()]).await.unwrap();
+    assert_eq!(accepting.claim(claim_request(1)).await.unwrap().deliveries.len(), 1);
+}
+
 #[tokio::test]
-async fn raw_keys_a_server_that_may_evict_tasks_is_refused() {
-    for policy in ["allkeys-lru", "allkeys-random", "allkeys-lfu"] {
+async fn raw_keys_a_server_that_can_evict_is_refused() {
+    for policy in ["allkeys-lru", "allkeys-random", "volatile-lru", "volatile-ttl"] {
         let server = RedisServer::start_with(&["--maxmemory-policy", policy]);
-        let error = store(&server.url()).probe().await.unwrap_err();
-        assert!(matches!(error, StoreError::Unusable { .. }) && !error.is_transient(), "{error:?}");
-        assert!(error.to_string().contains(policy) && error.to_string().contains("noeviction"), "{error}");
-        let options = RedisOptions::default().allow_eviction(true);
-        let warnings = RedisStore::connect(&server.url(), options).unwrap().probe().await.unwrap();
-        assert!(warnings.iter().any(|warning| warning.message.contains(policy)), "{warnings:?}");
+        assert_refused_without("allow_eviction=true", &server, &server.url(), policy).await;
     }
 }
 
 #[tokio::test]
-async fn raw_keys_a_server_that_evicts_only_what_expires_is_accepted() {
-    let server = RedisServer::start_with(&["--maxmemory-policy", "volatile-lru"]);
-    store(&server.url()).probe().await.unwrap();
+async fn raw_keys_a_server_without_persistence_is_refused() {
+    let server = RedisServer::start_with(&["--appendonly", "no"]);
+    let url = format!("redis://127.0.0.1:{}", server.port());
+    assert_refused_without("allow_no_aof=true", &server, &url, "CONFIG SET appendonly yes").await;
+    server.command::<()>(&["CONFIG", "SET", "appendonly", "yes"]);
+    store(&url).enqueue(vec![task("a").build()]).await.unwrap();
 }
 
 #[tokio::test]
-async fn raw_keys_a_server_without_persistence_is_warned_of() {
+async fn raw_keys_each_new_connection_checks_the_settings() {
     let server = RedisServer::start();
-    let warnings = store(&server.url()).probe().await.unwrap();
-    assert!(warnings.iter().any(|warning| warning.remedy.contains("appendonly")), "{warnings:?}");
+    let store = store(&server.worker_url());
+    store.enqueue(vec![task("a").build()]).await.unwrap();
+    server.command::<()>(&["CONFIG", "SET", "appendonly", "no"]);
+    server.command::<()>(&["CLIENT", "KILL", "USER", "dtq"]);
+    let refusal = || async { store.enqueue(vec![task("a").build()]).await.err().filter(|error| !error.is_transient()) };
+    let error = eventually("it connects again", refusal).await;
+    assert!(error.to_string().contains("append-only persistence is off"), "{error}");
 }
 
 #[tokio::test]
-async fn raw_keys_a_user_without_admin_rights_can_work() {
+async fn raw_keys_a_server_that_only_has_messages_may_be_a_cache() {
+    let server = RedisServer::start_with(&["--appendonly", "no", "--maxmemory-policy", "allkeys-lru"]);
+    let publisher = Publisher::connect(&format!("redis://127.0.0.1:{}", server.port())).unwrap();
+    publisher.publish(OutgoingMessage::text(Destination::list("orders"), "17")).await.unwrap();
+    assert_eq!(server.keys(), ["orders"]);
+}
+
+#[tokio::test]
+async fn raw_keys_a_user_who_cannot_see_the_settings_must_vouch_for_them() {
     let server = RedisServer::start();
     let words = [
         "ACL",
@@ -51,11 +76,7 @@ async fn raw_keys_a_user_without_admin_rights_can_work() {
         "-@admin",
     ];
     let _: () = server.command(&words);
-    let store = store(&server.url_as("small:pw"));
-    let warnings = store.probe().await.unwrap();
-    assert!(!warnings.is_empty(), "the settings cannot be seen, which is worth a warning");
-    store.enqueue(vec![task("a").build()]).await.unwrap();
-    assert_eq!(store.claim(claim_request(1)).await.unwrap().deliveries.len(), 1);
+    assert_refused_without("allow_eviction=true", &server, &server.url_as("small:pw"), "+info").await;
 }
 
 #[tokio::test]
@@ -131,11 +152,10 @@ async fn raw_keys_a_missing_password_is_never_the_fault_of_a_long_call() {
 }
 
 #[tokio::test]
-async fn raw_keys_a_server_without_info_is_warned_of() {
+async fn raw_keys_a_server_without_info_can_be_accepted() {
     let server = RedisServer::start_with(&["--rename-command", "INFO", "hidden-info"]);
-    let store = store(&server.url());
-    let warnings = store.probe().await.unwrap();
-    assert!(warnings.iter().any(|warning| warning.message.contains("settings are unknown")), "{warnings:?}");
+    assert_refused_without("allow_eviction=true", &server, &server.url(), "INFO is disabled").await;
+    let store = store(&(server.url() + "?allow_eviction=true"));
     store.describe().await.unwrap();
     store
         .prune(PruneRequest { queue: Default::default(), keep: None, min_age: Default::default(), actor: None })

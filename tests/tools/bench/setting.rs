@@ -60,9 +60,11 @@ impl Setting {
                 let port = line.as_ref().map_or(server.port(), SlowLine::port);
                 format!("postgres://app@127.0.0.1:{port}/postgres")
             }
-            Self::Redis { line: Some(line), .. } => format!("redis://127.0.0.1:{}", line.port()),
+            Self::Redis { line: Some(line), server } => {
+                format!("redis://127.0.0.1:{}{}", line.port(), server.url_options())
+            }
             Self::Redis { server, .. } => server.url(),
-            Self::Cluster(cluster) => cluster.url(),
+            Self::Cluster(cluster) => cluster.url() + "?allow_no_aof=true",
             Self::Sqlite { .. } => format!("sqlite:{}", self.place()),
         }
     }

@@ -110,7 +110,7 @@ impl Servers {
         if let Self::Postgres(_) = self {
             format!("postgres://jobs@127.0.0.1:{port}/postgres")
         } else {
-            format!("redis://127.0.0.1:{port}")
+            format!("redis://127.0.0.1:{port}?allow_no_aof=true")
         }
     }
 

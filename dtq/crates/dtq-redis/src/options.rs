@@ -19,7 +19,7 @@ pub struct RedisOptions {
     pub(crate) response_timeout: Duration,
     pub(crate) connect_timeout: Duration,
     pub(crate) event_log_size: u64,
-    pub(crate) allow_eviction: bool,
+    pub(crate) only_messages: bool,
     pub(crate) credentials: Option<CredentialsProvider>,
 }
 
@@ -30,7 +30,7 @@ impl Default for RedisOptions {
             response_timeout: Duration::from_secs(5),
             connect_timeout: Duration::from_secs(5),
             event_log_size: 4096,
-            allow_eviction: false,
+            only_messages: false,
             credentials: None,
         }
     }
@@ -69,10 +69,11 @@ impl RedisOptions {
         Self { event_log_size, ..self }
     }
 
-    /// Accepts a server that may evict unfinished tasks when its memory is full. Default: false.
+    /// Skips the checks of the server's settings, for a server that has only the messages of other programs.
     #[must_use]
-    pub fn allow_eviction(self, allow_eviction: bool) -> Self {
-        Self { allow_eviction, ..self }
+    #[doc(hidden)]
+    pub fn only_messages(self) -> Self {
+        Self { only_messages: true, ..self }
     }
 
     /// Sets a callback for the login of each new connection, in place of a password in the URL. Sentinels do not get

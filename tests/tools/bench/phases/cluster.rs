@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use dtq::types::QueueName;
 use dtq::{App, Worker, WorkerConfig};
-use dtq_tests::Cluster;
+use dtq_tests::{Appendonly, Cluster, ServerConfig};
 use futures_util::future::{join_all, try_join_all};
 
 use super::load::CHUNK;
@@ -26,7 +26,7 @@ pub(super) async fn run(args: &Args) -> anyhow::Result<Vec<Line>> {
 
 /// Enqueues `--tasks` tasks for each node in batches, then drains all queues at the same time.
 async fn measure(args: &Args, nodes: usize) -> anyhow::Result<[Line; 3]> {
-    let cluster = Cluster::start(nodes)?;
+    let cluster = Cluster::launch(&ServerConfig::default().appendonly(Appendonly::No), nodes, 0)?;
     let mut queues = Vec::new();
     for node in 0..nodes {
         let queue = format!("bench-{node}");

@@ -92,6 +92,11 @@ pub(crate) fn without_password(address: &Address, error: RedisError) -> RedisErr
     RedisError::from((kind, "login failed", scrubbed))
 }
 
+/// Returns true if the server does not have a command, or the user has no permission for it.
+pub(crate) fn is_unavailable_command(error: &RedisError) -> bool {
+    error.code() == Some("NOPERM") || error.detail().is_some_and(|detail| detail.contains("unknown command"))
+}
+
 /// Returns true if the server is a replica now.
 pub(crate) fn is_demoted(error: &RedisError) -> bool {
     match error.code() {

@@ -5,13 +5,10 @@ use std::time::Instant;
 
 use redis::RedisError;
 
+use super::errors::is_unavailable_command;
+
 /// How long scripts are used after a failure that may pass, as when a full or read-only server has refused the library.
 const PAUSE_MS: u64 = 5000;
-
-/// Returns true if the server is older than version 7, or the user has no permission for functions.
-pub(super) fn has_no_functions(error: &RedisError) -> bool {
-    error.code() == Some("NOPERM") || error.detail().is_some_and(|detail| detail.contains("unknown command"))
-}
 
 pub(super) struct FunctionSupport {
     created_at: Instant,
@@ -36,7 +33,7 @@ impl FunctionSupport {
 
     /// Disables functions after the library could not be loaded, unless it was the connection that failed.
     pub(super) fn note_failed_load(&self, error: &RedisError) {
-        if has_no_functions(error) {
+        if is_unavailable_command(error) {
             self.disable();
         } else if error.code().is_some() {
             self.pause();

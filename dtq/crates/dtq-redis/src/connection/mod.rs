@@ -7,6 +7,7 @@ pub(super) mod address;
 mod cluster;
 pub(super) mod errors;
 mod function_support;
+pub(super) mod requirements;
 pub(super) mod router;
 mod sentinels;
 pub(super) mod server;

@@ -22,7 +22,8 @@ use tokio::time::Instant;
 
 use super::address::Address;
 use super::errors;
-use super::function_support::{FunctionSupport, has_no_functions};
+use super::function_support::FunctionSupport;
+use super::requirements::Requirements;
 use super::sentinels::Sentinels;
 use super::socket::{Connection, Purpose};
 use super::uploads::{Uploads, lacks_code};
@@ -38,6 +39,8 @@ pub(crate) struct Settings {
     pub(crate) home: Option<Handle>,
     /// How many replicas must confirm each Lua call.
     pub(crate) replicas: u32,
+    /// `None` for a server that has only the messages of other programs.
+    pub(crate) requirements: Option<Requirements>,
 }
 
 impl Settings {
@@ -181,7 +184,7 @@ impl Connections {
     ) -> RedisResult<Option<Value>> {
         match self.uploads.call("library", call, &mut connection).await {
             Err(error) if lacks_code(&error) => {}
-            Err(error) if has_no_functions(&error) => {
+            Err(error) if errors::is_unavailable_command(&error) => {
                 self.functions.disable();
                 return Ok(None);
             }
@@ -411,11 +414,16 @@ impl Connections {
         let address = self.address.clone();
         let sentinels = self.sentinels.clone();
         let limit = self.options().connect_timeout;
+        let requirements = self.settings.requirements.filter(|_| matches!(purpose, Purpose::Commands(_)));
         // Boxed, because it is large and each call would contain it.
         let dial: BoxFuture<'static, _> = Box::pin(async move {
-            match sentinels {
-                Some(sentinels) => sentinels.connect(&address, limit, &purpose).await,
-                None => Connection::open(&address, limit, &purpose).await,
+            let connection = match sentinels {
+                Some(sentinels) => sentinels.connect(&address, limit, &purpose).await?,
+                None => Connection::open(&address, limit, &purpose).await?,
+            };
+            match requirements {
+                Some(requirements) => requirements.admit(connection).await,
+                None => Ok(connection),
             }
         });
         // The I/O task of a connection runs on the runtime that opens it.
@@ -425,7 +433,8 @@ impl Connections {
         }
     }
 
-    fn explain_dial(&self, operation: &'static str, error: &RedisError) -> StoreError {
+    /// Converts the error of a new connection, which is never the fault of a call.
+    pub(crate) fn explain_dial(&self, operation: &'static str, error: &RedisError) -> StoreError {
         if error.is_timeout() {
             return self.unreachable(operation, error.to_string());
         }
@@ -446,6 +455,9 @@ impl Connections {
                     ""
                 };
                 self.unreachable(operation, detail + remedy)
+            }
+            StoreError::Rejected { detail, .. } | StoreError::Corrupt { detail, .. } => {
+                self.unreachable(operation, detail)
             }
             other => other,
         }

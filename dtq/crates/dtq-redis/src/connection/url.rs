@@ -13,6 +13,7 @@ use dtq_core::store::{Result, StoreError, credentials};
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisConnectionInfo};
 
 use super::address::{Address, Host};
+use super::requirements::Requirements;
 use super::sentinels::Sentinels;
 use super::tls::Tls;
 
@@ -52,6 +53,7 @@ pub(crate) struct Url {
     pub(crate) replicas: u32,
     /// The prefix of all keys, if the URL sets one.
     pub(crate) prefix: Option<String>,
+    pub(crate) requirements: Requirements,
 }
 
 /// How the store finds its servers.
@@ -110,6 +112,16 @@ impl Url {
         let replicas = option("replicas").map_or(Ok(0), str::parse);
         let replicas = replicas.map_err(|_| "its replicas option is not a number: write replicas=1, for example")?;
 
+        let is_set = |name| {
+            let value = option(name).map_or(Ok(false), |value| value.to_ascii_lowercase().parse());
+            value.map_err(|_| format!("its {name} option is neither true nor false"))
+        };
+        let requirements = Requirements {
+            is_single: matches!(form, Form::Single),
+            allow_eviction: is_set("allow_eviction")?,
+            allow_no_aof: is_set("allow_no_aof")?,
+        };
+
         let tls = if encrypted { Some(Tls::new(option)?) } else { None };
         let file = |name| option(name).map(|path| credentials::from_file(name, path)).transpose();
         if option("password_file").is_some() && info.redis_settings().password().is_some() {
@@ -130,7 +142,7 @@ impl Url {
                 Servers::Sentinel(Arc::new(Sentinels::new(name, sentinels)))
             }
         };
-        Ok(Self { address, servers, is_local, replicas, prefix: option("prefix").map(str::to_owned) })
+        Ok(Self { address, servers, is_local, replicas, prefix: option("prefix").map(str::to_owned), requirements })
     }
 }
 
@@ -244,7 +256,7 @@ impl Form {
         if matches!(self, Self::Sentinel { .. }) {
             known.extend(["sentinel_user", "sentinel_password", "sentinel_password_file"]);
         }
-        known.extend(["replicas", "prefix", "password_file"]);
+        known.extend(["replicas", "prefix", "password_file", "allow_no_aof", "allow_eviction"]);
         known
     }
 }

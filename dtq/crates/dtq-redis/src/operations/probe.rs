@@ -9,15 +9,14 @@ use redis::Value;
 
 use super::inspect;
 use crate::connection::address::Host;
-use crate::connection::errors::{self, NODE_OF_CLUSTER};
+use crate::connection::errors;
+use crate::connection::requirements::field;
 use crate::connection::server::Connections;
 use crate::connection::url::{Servers, Url};
 use crate::options::DEFAULT_PREFIX;
 use crate::{RedisStore, reply};
 
 const OPERATION: &str = "probe";
-/// The oldest supported version. The scripts need exclusive ranges, XPENDING IDLE and XTRIM MINID.
-const MIN_VERSION: (u32, u32) = (6, 2);
 
 pub(super) async fn probe(store: &RedisStore) -> Result<Vec<StoreWarning>> {
     // Each warning with the nodes or sentinels that have it.
@@ -76,8 +75,7 @@ async fn info(operation: &'static str, server: Arc<Connections>) -> Result<(Arc<
     Ok((server, text))
 }
 
-/// Returns the text of a reply to INFO. dtq does not need the command, so the text is empty if the user has no
-/// permission for it, or if it was renamed or disabled.
+/// Returns the text of a reply to INFO. The text is empty if the command is denied, renamed or disabled.
 pub(super) fn info_text(answer: Result<Value>) -> Result<String> {
     match answer {
         Err(StoreError::Unusable { detail, .. }) if detail.contains("NOPERM") || detail.contains("unknown command") => {
@@ -86,11 +84,6 @@ pub(super) fn info_text(answer: Result<Value>) -> Result<String> {
         Err(StoreError::Rejected { .. }) => Ok(String::new()),
         answer => Ok(reply::text(answer?).unwrap_or_default()),
     }
-}
-
-/// Returns a field of the INFO reply, or an empty string if it is missing.
-fn field<'a>(info: &'a str, name: &str) -> &'a str {
-    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim).unwrap_or_default()
 }
 
 /// Settings that affect durability, by their names in INFO.
@@ -168,34 +161,13 @@ fn fullness(info: &str) -> (u64, u64) {
 }
 
 fn check_settings(url: &Url, server: &Connections, info: &str) -> Result<Vec<StoreWarning>> {
-    if info.is_empty() {
-        let unknown = "the server's settings are unknown, because INFO is disabled or denied to the user";
-        let remedy = "allow INFO, or make sure that the version is 6.2 or later, \
-             that maxmemory-policy is noeviction, and that AOF is on";
-        return Ok(vec![StoreWarning::new(unknown, remedy)]);
-    }
-    let field = |name| field(info, name);
-    check_version(server, field("redis_version"))?;
-    if matches!(url.servers, Servers::Single) {
-        check_single(info).map_err(|problem| server.unusable(problem))?;
-    }
-    let eviction = eviction(server, field("maxmemory_policy"), field("maxmemory") != "0")?;
-    if matches!(url.servers, Servers::Single) && field("role") == "slave" {
+    // The settings may have changed since the connection was opened.
+    url.requirements.check(info).map_err(|error| server.explain_dial(OPERATION, &error))?;
+    if matches!(url.servers, Servers::Single) && field(info, "role") == "slave" {
         // During a failover, the server may become the primary, or its address may move to the new one.
         return Err(errors::replica(OPERATION, server.address()));
     }
-    Ok([eviction, durability(field("aof_enabled") == "1"), replication(url, info)].into_iter().flatten().collect())
-}
-
-/// Rejects a sentinel or a cluster node, which need their own forms of URL.
-fn check_single(info: &str) -> Result<(), &'static str> {
-    if !field(info, "sentinel_masters").is_empty() {
-        Err("it is a sentinel; write redis+sentinel://host,host/NAME in the URL")
-    } else if field(info, "cluster_enabled") == "1" {
-        Err(NODE_OF_CLUSTER)
-    } else {
-        Ok(())
-    }
+    Ok(Vec::from_iter(replication(url, info)))
 }
 
 fn replication(url: &Url, info: &str) -> Option<StoreWarning> {
@@ -229,56 +201,4 @@ async fn coverage(node: &Connections) -> Option<StoreWarning> {
     let remedy = "set cluster-require-full-coverage no on each node";
     let setting = node.config(OPERATION, "cluster-require-full-coverage").await?;
     if setting == "yes" { Some(StoreWarning::new(danger, remedy)) } else { None }
-}
-
-fn check_version(server: &Connections, version: &str) -> Result<()> {
-    if !is_too_old(version) {
-        return Ok(());
-    }
-    Err(server.unusable(format!(
-        "it runs version {version}, which lacks commands that dtq needs: use Redis 6.2 or later, or Valkey"
-    )))
-}
-
-/// Returns true if the version is too old. A version that cannot be parsed counts as new.
-fn is_too_old(version: &str) -> bool {
-    let mut numbers = version.split('.').map_while(|part| part.parse::<u32>().ok());
-    matches!((numbers.next(), numbers.next()), (Some(major), Some(minor)) if (major, minor) < MIN_VERSION)
-}
-
-fn eviction(server: &Connections, policy: &str, has_maxmemory: bool) -> Result<Option<StoreWarning>> {
-    // The volatile-* policies only evict keys with an expiry time, and unfinished tasks and their receipts have none.
-    if !policy.starts_with("allkeys-") {
-        return Ok(None);
-    }
-    let danger = format!("its maxmemory-policy is {policy}: when its memory is full it deletes unfinished tasks");
-    let remedy = "run CONFIG SET maxmemory-policy noeviction";
-    if server.options().allow_eviction {
-        return Ok(Some(StoreWarning::new(danger, remedy)));
-    }
-    let when = if has_maxmemory { "" } else { " (maxmemory is not set now, but could be set later)" };
-    Err(server.unusable(format!("{danger}; {remedy}, or accept the loss with RedisOptions::allow_eviction{when}")))
-}
-
-fn durability(aof: bool) -> Option<StoreWarning> {
-    let danger = "append-only persistence is off: tasks enqueued since the last snapshot are lost when the server \
-         stops";
-    let remedy = "run CONFIG SET appendonly yes, and then add that to the configuration file; \
-         also set appendfsync always if you cannot afford to lose the last second of writes";
-    if aof { None } else { Some(StoreWarning::new(danger, remedy)) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn servers_before_6_2_are_too_old() {
-        for old in ["2.8.24", "5.0.14", "6.0.16", "6.1.240"] {
-            assert!(is_too_old(old), "{old}");
-        }
-        for new in ["6.2.0", "7.0.15", "7.2.4", "8.6.1", "10.0.0", "unstable", ""] {
-            assert!(!is_too_old(new), "{new}");
-        }
-    }
 }

@@ -117,18 +117,21 @@ pub(crate) fn reject_file_with_options() -> Result<(), String> {
 /// a password.
 pub fn open(url: &str) -> Result<Arc<dyn Store>, StoreError> {
     let (scheme, rest) = url.trim().split_once(':').unwrap_or_default();
-    let scheme = scheme.to_ascii_lowercase();
-    // The Redis store reads what follows a '+', as in `redis+sentinel`.
-    let is_redis = matches!(scheme.split('+').next(), Some("redis" | "rediss" | "valkey" | "valkeys" | "unix"));
-    if scheme == "sqlite" {
+    if scheme.eq_ignore_ascii_case("sqlite") {
         sqlite_url(rest)
     } else if is_postgres(url) {
         postgres_url(url)
-    } else if is_redis {
+    } else if is_redis(url) {
         redis_url(url)
     } else {
         Err(unusable("that URL", UNKNOWN))
     }
+}
+
+fn is_redis(url: &str) -> bool {
+    // The Redis store reads what follows a '+', as in `redis+sentinel`.
+    let (scheme, _) = url.trim().split_once([':', '+']).unwrap_or_default();
+    matches!(&*scheme.to_ascii_lowercase(), "redis" | "rediss" | "valkey" | "valkeys" | "unix")
 }
 
 /// Returns true if a URL names a Postgres database.
@@ -240,7 +243,7 @@ pub(crate) fn redis(url: &str, options: RedisOptions) -> Result<Arc<dyn Store>, 
 /// When the URL is invalid, or its store has no such messages.
 #[cfg(feature = "subscribers")]
 pub fn broker(url: &str) -> Result<Arc<dyn Broker>, StoreError> {
-    let store = open(url)?;
+    let store = if is_redis(url) { redis(url, RedisOptions::default().only_messages()) } else { open(url) }?;
     store.broker().ok_or_else(|| {
         unusable(
             store.location().address.as_str(),

@@ -62,7 +62,8 @@ impl Store {
             StoreKind::Sqlite => (format!("sqlite://{}", folder.path().join("tasks.db").display()), None),
             StoreKind::Redis => {
                 let server = Redis::start(folder.path(), options.appendfsync.as_deref())?;
-                (format!("redis://127.0.0.1:{}", delayed(server.port)?), Some(Server::Redis(server)))
+                // Only dtq reads this option.
+                (format!("redis://127.0.0.1:{}?allow_no_aof=true", delayed(server.port)?), Some(Server::Redis(server)))
             }
             StoreKind::Postgres => {
                 let mut server = Box::new(Postgres::start(folder.path())?);
