@@ -10,6 +10,7 @@ mod jobs_table;
 mod locks;
 mod migrations;
 mod plans;
+mod poolers;
 mod privileges;
 mod round_trips;
 mod set_up;

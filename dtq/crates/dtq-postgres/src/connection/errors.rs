@@ -32,9 +32,40 @@ pub(crate) fn is_in_doubt(error: &Error) -> bool {
     })
 }
 
-/// PgBouncer reports its own connection limit with a generic code, so only the message identifies it.
+/// Poolers and proxies report a failed connection with the generic codes 08P01 and XX000, so only the message
+/// identifies its cause. These are parts of the messages of PgBouncer, Supavisor and Neon, in lower case, each with the
+/// code that Postgres has for that cause.
+const POOLER_MESSAGES: [(&[&str], SqlState); 5] = [
+    (
+        &["no more connections allowed", "connections exceeded", "max client", "too many connections"],
+        SqlState::TOO_MANY_CONNECTIONS,
+    ),
+    (
+        &["authentication failed", "no such user", "user not found", "tenant/user", "tenant identifier", "endpoint id"],
+        SqlState::INVALID_PASSWORD,
+    ),
+    (
+        &["login rejected", "ssl required", "ssl connection is required", "is insecure", "allow_list", "allowed list"],
+        SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
+    ),
+    (&["no such database", "\" does not exist"], SqlState::INVALID_CATALOG_NAME),
+    (&["unsupported startup parameter"], SqlState::INVALID_PARAMETER_VALUE),
+];
+
+/// Returns the code of an error while connecting, as it would be without a pooler.
+fn connect_code(error: &Error) -> Option<SqlState> {
+    let code = error.code()?.clone();
+    if !matches!(code, SqlState::PROTOCOL_VIOLATION | SqlState::INTERNAL_ERROR) {
+        return Some(code);
+    }
+    let message = detail(error).to_lowercase();
+    let known = POOLER_MESSAGES.into_iter().find(|(parts, _)| parts.iter().any(|part| message.contains(part)));
+    Some(known.map_or(SqlState::CONNECTION_FAILURE, |(_, code)| code))
+}
+
+/// Returns true if a connection has failed because the server or its pooler accepts no further one.
 pub(crate) fn is_server_full(error: &Error) -> bool {
-    error.code() == Some(&SqlState::TOO_MANY_CONNECTIONS) || detail(error).contains("no more connections allowed")
+    connect_code(error) == Some(SqlState::TOO_MANY_CONNECTIONS)
 }
 
 /// Returns true if the store is missing or has an older version.
@@ -61,17 +92,35 @@ pub(crate) fn convert(error: &Error, operation: &'static str, store: &str) -> St
     convert_with_detail(error, detail(error), operation, store)
 }
 
+/// Converts an error while connecting, which is never the fault of a call or of stored data.
+pub(crate) fn convert_connect(error: &Error, operation: &'static str, store: &str) -> StoreError {
+    match classify(error, connect_code(error).as_ref(), detail(error), operation, store) {
+        StoreError::Corrupt { detail, .. } => StoreError::unreachable(operation, store.to_owned(), detail, false),
+        StoreError::Rejected { detail, .. } => {
+            StoreError::unusable(store.to_owned(), format!("{detail}; correct the options in the URL, or PGOPTIONS"))
+        }
+        error => error,
+    }
+}
+
 /// Like [`convert`], for a caller that has more to say than [`detail`].
 pub(crate) fn convert_with_detail(error: &Error, detail: String, operation: &'static str, store: &str) -> StoreError {
+    classify(error, error.code(), detail, operation, store)
+}
+
+fn classify(
+    error: &Error,
+    code: Option<&SqlState>,
+    detail: String,
+    operation: &'static str,
+    store: &str,
+) -> StoreError {
     let unreachable = || StoreError::unreachable(operation, store.to_owned(), detail.clone(), false);
     let refused = |remedy| StoreError::refused(operation, store.to_owned(), detail.clone(), remedy);
     let unusable = |remedy| StoreError::unusable(store.to_owned(), format!("{detail}; {remedy}"));
-    if is_server_full(error) {
-        return refused("; raise the server's connection limit, lower pool_size in the URL, or use a pooler");
-    }
 
     // An error without a code comes from the driver, not from the server.
-    let Some(code) = error.code() else {
+    let Some(code) = code else {
         if let Some(remedy) = tls::remedy(error) {
             return unusable(remedy);
         }
@@ -93,6 +142,9 @@ pub(crate) fn convert_with_detail(error: &Error, detail: String, operation: &'st
         }
         SqlState::INSUFFICIENT_PRIVILEGE if detail.contains("row-level security") => {
             unusable("disable row-level security on that table")
+        }
+        SqlState::TOO_MANY_CONNECTIONS => {
+            refused("; raise the server's connection limit, lower pool_size in the URL, or use a pooler")
         }
         SqlState::OBJECT_IN_USE => refused("; wait for its transaction, or end it"),
         SqlState::DISK_FULL => refused("; free some disk space on the server"),
@@ -120,6 +172,8 @@ pub(crate) fn convert_with_detail(error: &Error, detail: String, operation: &'st
             // A rollback, a lack of resources, an object that is not ready, an operator's intervention, or a system
             // error.
             "40" | "53" | "55" | "57" | "58" => refused(""),
+            // A pooler ends a session with this class when it has lost the server.
+            "XX" if is_in_doubt(error) => unreachable(),
             // An internal error, such as corrupted data.
             "XX" => StoreError::corrupt(operation, store.to_owned(), detail),
             _ => StoreError::rejected(operation, store.to_owned(), detail),

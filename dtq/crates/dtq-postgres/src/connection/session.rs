@@ -36,7 +36,7 @@ impl ConnectError {
 
     pub(crate) fn convert(self, operation: &'static str, store: &str) -> StoreError {
         match self {
-            Self::Driver(error) => errors::convert(&error, operation, store),
+            Self::Driver(error) => errors::convert_connect(&error, operation, store),
             Self::Unreachable(detail) => StoreError::unreachable(operation, store.to_owned(), detail, false),
         }
     }
