@@ -273,14 +273,16 @@ fn check_schedule(params: &[Param], settings: &[Entry], errors: &mut Errors) {
             errors.at(&entry.key, format!("`{option}` requires a schedule: add `cron = \"..\"`"));
         }
     }
-    let Some(schedule) = cron.or(every) else { return };
-    check_overlap(schedule, params, settings, errors);
+    if cron.or(every).is_none() {
+        return;
+    }
+    check_overlap(params, settings, errors);
 
     let keys = find_all(settings, &["unique", "debounce", "idempotency_key", "group"]);
     let second_schedule = if cron.is_some() { every } else { None };
     for entry in second_schedule.into_iter().chain(keys) {
         let remedy = match &*entry.name() {
-            "unique" => "write `overlap = \"skip\"` instead, or let it enqueue a unique task",
+            "unique" => "remove this option, because its runs do not overlap",
             _ => "remove this option; a group or a second schedule can be added at run time",
         };
         errors.at(&entry.key, format!("a scheduled task can declare only one schedule and no keys: {remedy}"));
@@ -291,23 +293,14 @@ fn check_schedule(params: &[Param], settings: &[Entry], errors: &mut Errors) {
 }
 
 /// Checks the `missed` and `overlap` options of a scheduled task.
-fn check_overlap(schedule: &Entry, params: &[Param], settings: &[Entry], errors: &mut Errors) {
+fn check_overlap(params: &[Param], settings: &[Entry], errors: &mut Errors) {
     let set_to = |option, word| {
         find(settings, option).filter(|entry| matches!(&entry.value, Value::Set(value) if values::is_word(value, word)))
     };
-    let every_run_counts = set_to("missed", "all").is_some();
-    let skip = set_to("overlap", "skip");
-    let is_workflow = params::is_workflow(params);
-
-    if every_run_counts && let Some(skip) = skip {
-        let remedy = if is_workflow { "keep only one of the two options" } else { "write `concurrency = 1` instead" };
-        errors.at(&skip.key, format!("`missed = \"all\"` says that no run may be skipped: {remedy}"));
-    }
-    if is_workflow && !every_run_counts && skip.is_none() {
-        errors.at(
-            &schedule.key,
-            "the runs of a workflow would pile up while a step fails: write `overlap = \"skip\"`, or \
-             `missed = \"all\"` if every run counts",
-        );
+    if params::is_workflow(params)
+        && set_to("missed", "all").is_none()
+        && let Some(allow) = set_to("overlap", "allow")
+    {
+        errors.at(&allow.key, "the runs of a workflow would pile up while a step fails: remove this option");
     }
 }

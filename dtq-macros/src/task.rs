@@ -50,7 +50,7 @@ pub(crate) const OPTIONS: &OptionTable = &[
     ("tz timezone zone", "tz = \"Europe/Berlin\""),
     ("every interval repeat periodic", "every = \"30s\""),
     ("missed catch_up misfire", "missed = \"skip\""),
-    ("overlap", "overlap = \"skip\""),
+    ("overlap", "overlap = \"allow\""),
     ("crate", "crate = \"path::to::dtq\""),
 ];
 

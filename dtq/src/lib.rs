@@ -112,6 +112,7 @@ pub use dtq_runtime::registry;
 /// - `name`: the stored name of the task; unique in a program. Takes text of 1 to 64 letters, digits, `_`, `-`, `.`,
 ///   `:`. Default: the function's name.
 /// - `aliases`: former names under which a worker finds the function; not beside keys, limits, `ordered` or a schedule.
+/// - `removed`: former arguments and fields, which stored tasks may still have. Takes a list such as `["dry_run"]`.
 ///   Takes a list of names. Default: `[]`.
 /// - `policy`: shared options, which the others override. Takes a constant from [`policy!`].
 /// - `queue`: the queue. Takes text of 1 to 64 letters, digits, `_`, `-`, `.`, or a constant from [`queue!`]. Default:
@@ -157,7 +158,7 @@ pub use dtq_runtime::registry;
 /// - `missed`: what happens to runs that were missed because no worker was running. Takes `"skip"`, `"once"` or
 ///   `"all"`. Default: `"once"`.
 /// - `overlap`: whether a run is skipped while the previous task is not finished. Takes `"allow"` or `"skip"`. Default:
-///   `"allow"`.
+///   `"skip"`.
 /// - `crate`: the path of the dtq crate, when it is renamed or re-exported. Takes a path. Default: `::dtq`.
 ///
 /// Durations are strings such as `"30s"`, `"5m"` or `"1h30m"`. A template such as `"order-{order}"` is filled in from

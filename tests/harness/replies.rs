@@ -1,7 +1,7 @@
 //! Helpers for the store's replies to enqueued tasks.
 
 use dtq::types::TaskId;
-use dtq_core::store::{EnqueueOutcome, Refusal};
+use dtq_core::store::{EnqueueOutcome, KeyConflict, Refusal};
 
 /// Helpers for a reply.
 pub trait Reply {
@@ -26,14 +26,17 @@ impl Reply for EnqueueOutcome {
 
     fn id(&self) -> &TaskId {
         match self {
-            Self::New(id) | Self::Existing { id, .. } | Self::Refused(Refusal::InProgress { id, .. }) => id,
+            Self::New(id)
+            | Self::Existing { id, .. }
+            | Self::Refused(Refusal::InProgress { id, .. } | Refusal::Key { id, .. }) => id,
             Self::Refused(refusal) => panic!("no task stands for this one: {refusal:?}"),
         }
     }
 
     fn with_other_arguments(mut self) -> Self {
         match &mut self {
-            Self::Existing { other_arguments, .. } | Self::Refused(Refusal::InProgress { other_arguments, .. }) => {
+            Self::Existing { other_arguments, .. }
+            | Self::Refused(Refusal::InProgress { other_arguments, .. } | Refusal::Key { other_arguments, .. }) => {
                 *other_arguments = true;
             }
             _ => panic!("this reply has no arguments: {self:?}"),
@@ -50,4 +53,10 @@ pub fn existing(id: &TaskId) -> EnqueueOutcome {
 /// The rejection of a task whose idempotency key this unfinished task has, with the same arguments.
 pub fn in_progress(id: &TaskId) -> EnqueueOutcome {
     EnqueueOutcome::Refused(Refusal::InProgress { id: id.clone(), other_arguments: false })
+}
+
+/// The refusal of a task whose key belongs to this task, which cannot stand for it.
+pub fn conflict(id: &TaskId, conflict: KeyConflict) -> EnqueueOutcome {
+    let other_arguments = conflict == KeyConflict::OtherArguments;
+    EnqueueOutcome::Refused(Refusal::Key { id: id.clone(), other_arguments, conflict })
 }

@@ -3,7 +3,7 @@
 use dtq_core::store::{Declaration, ManifestPart, QueueManifest};
 use std::time::Duration;
 
-use dtq::types::schedule::{Schedule, ScheduleId, ScheduleSpec, Timing};
+use dtq::types::schedule::{OverlapPolicy, Schedule, ScheduleId, ScheduleSpec, Timing};
 use dtq::types::{Actor, NewTask, TaskId, Timestamp};
 use dtq_core::store::{
     DeclareOutcome, DueSchedule, RunOutcome, ScheduleAction, ScheduleOutcome, ScheduleQuery, ScheduleRequest,
@@ -15,14 +15,17 @@ use crate::{World, claim_request, queue};
 /// The queue and name of the default schedule.
 pub const NIGHTLY: &str = "default:nightly";
 
-/// A schedule of the task `report` with this interval in seconds.
+/// A schedule of the task `report` with this interval in seconds, whose runs may overlap.
 ///
 /// # Panics
 /// When the id is not usable.
 pub fn every(seconds: u64, id: &str) -> ScheduleSpec {
     let id: ScheduleId = id.parse().expect("a usable id");
     let task = NewTask::new(id.queue().clone(), "report", "{}");
-    ScheduleSpec::new(id.name(), Timing::Every(Duration::from_secs(seconds)), task).expect("a usable name")
+    let timing = Timing::Every(Duration::from_secs(seconds));
+    let mut spec = ScheduleSpec::new(id.name(), timing, task).expect("a usable name");
+    spec.overlap = OverlapPolicy::Allow;
+    spec
 }
 
 /// A run with this many tasks, and the next run `next_in` from now.
@@ -36,6 +39,7 @@ pub fn due_run(tick: &DueSchedule, tasks: usize, next_in: Duration) -> ScheduleR
         latest: (tasks > 0).then_some(tick.now),
         missed: 0,
         tasks: (0..tasks).map(|_| spec.new_task()).collect(),
+        covered_until: None,
         overlap: spec.overlap,
         requested_by: None,
     }

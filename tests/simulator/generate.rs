@@ -685,6 +685,7 @@ impl Generator {
             1 => PauseSchedule(number),
             1 => ResumeSchedule(number),
             1 => RunScheduleNow(number),
+            1 => BackfillSchedule(number),
             1 => RemoveSchedule(number),
             2 => Look(self.target()),
         )

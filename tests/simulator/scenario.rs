@@ -341,6 +341,8 @@ parts! {
         PauseSchedule(usize),
         ResumeSchedule(usize),
         RunScheduleNow(usize),
+        /// Runs the last two periods again.
+        BackfillSchedule(usize),
         RemoveSchedule(usize),
         /// Runs the commands that only read.
         Look(Target),
@@ -494,7 +496,6 @@ impl Function {
             has!(Burst(_)) && !has!(RatePerMinute(_) | GroupRatePerMinute(_)),
             has!(GroupConcurrency(_) | GroupRatePerMinute(_) | Ordered { .. }) && !has!(Grouped),
             has!(Scheduled(_)) && (self.has_key() || has!(Grouped) || is_batch),
-            has!(Scheduled(Schedule { missed: Missed::RunAll, may_overlap: false, .. })),
             self.is_workflow()
                 && has!(Scheduled(Schedule { missed: Missed::SkipAll | Missed::RunOnce, may_overlap: true, .. })),
             !is_batch && has!(SingleBatch),

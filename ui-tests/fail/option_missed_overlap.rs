@@ -11,10 +11,7 @@ async fn missed_alone() {}
 #[dtq::task(overlap = "skip", queue = "high")]
 async fn overlap_alone() {}
 
-#[dtq::task(every = "1m", missed = "all", overlap = "skip")]
-async fn skips_runs_that_count() {}
-
-#[dtq::task(every = "1m")]
+#[dtq::task(every = "1m", overlap = "allow")]
 async fn workflows_pile_up(_flow: &dtq::Flow) {}
 
 fn main() {}

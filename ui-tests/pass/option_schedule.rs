@@ -25,7 +25,7 @@ fn of<T: Task>() -> TaskDef {
 #[test]
 fn works() {
     assert_eq!((of::<sweep>().cron, of::<sweep>().tz), (Some("*/5 * * * *"), "UTC"));
-    assert_eq!((of::<sweep>().missed, of::<sweep>().overlap), (MissedRunPolicy::Once, OverlapPolicy::Allow));
+    assert_eq!((of::<sweep>().missed, of::<sweep>().overlap), (MissedRunPolicy::Once, OverlapPolicy::Skip));
     assert_eq!(of::<report>().tz, "Europe/Berlin");
     assert_eq!((of::<report>().missed, of::<report>().overlap), (MissedRunPolicy::Skip, OverlapPolicy::Skip));
     assert_eq!(of::<ping>().every, Some(Duration::from_secs(90)));

@@ -236,7 +236,16 @@ async fn a_row_can_have_every_kind_of_task(w: &World) {
     }
 }
 
+async fn a_row_whose_key_has_other_arguments_becomes_a_dead_letter(w: &World) {
+    w.succeed(&w.running(task("a").key("k").payload("[500]")).await).await;
+    relay(w, &task_row("1", task("a").key("k").payload("[900]"))).await;
+    let [letter] = &w.dead_letters().await[..] else { panic!("the call is lost") };
+    w.requeue(&letter.id).await;
+    assert_eq!(w.claim_one().await.payload, "[900]");
+}
+
 on_all_stores! {
+    a_row_whose_key_has_other_arguments_becomes_a_dead_letter,
     a_row_can_have_every_kind_of_task,
     a_repeated_row_has_no_effect_after_its_task_and_its_keys_are_gone,
     a_repeated_row_does_not_change_the_owner_of_its_key_again,

@@ -255,7 +255,14 @@ async fn a_task_with_a_key_keeps_nothing_large(w: &World) {
     assert_eq!(w.tasks().status(Status::Succeeded).count().await.unwrap(), 4);
 }
 
+async fn a_retention_that_the_user_has_set_is_kept(w: &World) {
+    let (own, default) = (succeeded(w, large().retention(MINUTE * 600)).await, succeeded(w, large()).await);
+    prune(w, 0).await;
+    assert_eq!(are_kept(w, [&own, &default]).await, [true, false]);
+}
+
 on_all_stores! {
+    a_retention_that_the_user_has_set_is_kept,
     everything_that_a_task_stores_counts,
     the_log_of_a_failed_task_counts,
     a_task_with_a_key_keeps_nothing_large,

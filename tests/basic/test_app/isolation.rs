@@ -15,7 +15,7 @@ async fn enqueue_everywhere(t: &TestApp) {
     t.drain().await.assert_all_succeeded();
     let texts: Vec<_> = t.enqueued::<shout>().into_iter().map(|call| call.args.text).collect();
     assert_eq!(texts, ["in the test", "in a spawned task", "on a blocking thread", "by what a handler spawned"]);
-    assert!(dtq::Client::of_process().is_none(), "a real store was opened");
+    assert!(Client::of_process().is_none(), "a real store was opened");
 }
 
 /// A spawned future is outside of the handler's scope.

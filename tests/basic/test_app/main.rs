@@ -10,6 +10,7 @@ mod isolation;
 mod limits;
 mod messages;
 mod middleware;
+mod periods;
 mod refused_options;
 mod running;
 #[cfg(feature = "standard")]

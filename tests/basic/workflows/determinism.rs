@@ -2,7 +2,7 @@
 
 use super::*;
 
-#[dtq::task(queue = "ledger", group = "ledger", ordered)]
+#[dtq::task(queue = "ledger", group = "ledger", ordered(on_dead_letter = "release"))]
 async fn step_book(#[state] probe: &Probe, entry: u32) {
     probe.note(entry.to_string());
 }

@@ -63,7 +63,7 @@ async fn an_early_signal_and_a_limit_keep_the_history(w: &World) {
 const APPROVED: Signal<String> = Signal::new("approved");
 const NUMBER: Signal<u32> = Signal::new("number");
 
-async fn an_accepted_signal_wins_against_a_timer_that_no_worker_has_fired(w: &World) {
+async fn the_earlier_of_a_signal_and_a_timer_wins_without_a_worker(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
     let in_time = flow_approval::enqueue().on(&fixture.client).await.unwrap();
@@ -325,7 +325,7 @@ on_all_stores! {
     a_signal_does_not_keep_a_queued_workflow_from_being_replaced,
     a_signal_or_a_time_resumes,
     an_early_signal_and_a_limit_keep_the_history,
-    an_accepted_signal_wins_against_a_timer_that_no_worker_has_fired,
+    the_earlier_of_a_signal_and_a_timer_wins_without_a_worker,
     a_workflow_with_a_key_continues_as_new,
     wrong_ways_to_continue_are_errors,
     unread_signals_survive_continue_as_new,

@@ -51,7 +51,7 @@ async fn calls_until_stopped(flow: &Flow, with_key: bool) {
     stopped.await;
 }
 
-#[dtq::task(queue = "a", group = "{account}", ordered)]
+#[dtq::task(queue = "a", group = "{account}", ordered(on_dead_letter = "release"))]
 async fn posts_elsewhere(account: u32) {
     let _ = account;
 }

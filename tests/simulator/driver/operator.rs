@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dtq::admin::{BulkError, BulkReport, TaskChanges};
 use dtq::types::limits::{LimitChanges, Rate};
-use dtq::types::schedule::{ScheduleId, ScheduleSpec};
+use dtq::types::schedule::{ScheduleId, ScheduleSpec, Timing};
 use dtq::types::{Status, TaskId, TaskSummary};
 use dtq::{NewSchedule, Recurrence, ScheduleError, StoreError};
 
@@ -259,12 +259,20 @@ impl Driver<'_> {
             Operation::PauseSchedule(number)
             | Operation::ResumeSchedule(number)
             | Operation::RunScheduleNow(number)
+            | Operation::BackfillSchedule(number)
             | Operation::RemoveSchedule(number) => {
                 let Some(id) = self.schedule(*number).await? else { return Ok(Answer::default()) };
                 return match operation {
                     Operation::PauseSchedule(_) => schedule_answer(schedules.pause(&id).await),
                     Operation::ResumeSchedule(_) => schedule_answer(schedules.resume(&id).await),
                     Operation::RunScheduleNow(_) => schedule_answer(schedules.run_now(&id).await),
+                    Operation::BackfillSchedule(_) => {
+                        let interval = match schedules.get(&id).await?.map(|info| info.schedule.spec.timing) {
+                            Some(Timing::Every(interval)) => interval,
+                            _ => Duration::from_secs(3600),
+                        };
+                        schedule_answer(schedules.backfill(&id, interval * 2, Duration::ZERO).await)
+                    }
                     _ => schedule_answer(schedules.remove(&id).await),
                 };
             }

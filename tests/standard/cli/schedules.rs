@@ -76,6 +76,19 @@ async fn they_are_paused_resumed_run_and_removed(w: &World) {
     assert_eq!(actions, ["remove_schedule", "run_schedule", "resume_schedule", "pause_schedule", "add_schedule"]);
 }
 
+async fn a_past_range_is_run_again_after_a_confirmation(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    assert_eq!(adds(&fixture, &["--cron", "@daily"]).code, Some(0));
+    let backfill = ["schedule", "backfill", "high:nightly", "--from", "2025-03-01", "--to", "2025-03-04"];
+    let ended = fixture.dtq(&backfill);
+    assert!(ended.err.contains("This runs 3 periods of high:nightly, from 2025-03-01T00:00"), "{ended:?}");
+    assert_eq!((ended.code, w.stats_of("high").await.unfinished()), (Some(2), 0));
+
+    let ids = fixture.stdout(&[&backfill[..], &["--yes"]].concat());
+    let last = w.record(&ids.lines().nth(2).unwrap().parse().unwrap()).await;
+    assert_eq!(last.metadata.to_string(), "dtq.period=2025-03-03T00:00:00.000Z/2025-03-04T00:00:00.000Z");
+}
+
 async fn what_is_wrong_is_refused_with_the_remedy(w: &World) {
     let fixture = ProgramFixture::new(w);
     assert_eq!(adds(&fixture, &["--every", "1h"]).code, Some(0));
@@ -104,5 +117,6 @@ async fn what_is_wrong_is_refused_with_the_remedy(w: &World) {
 on_all_stores!(
     schedules_are_added_listed_and_changed,
     they_are_paused_resumed_run_and_removed,
+    a_past_range_is_run_again_after_a_confirmation,
     what_is_wrong_is_refused_with_the_remedy,
 );

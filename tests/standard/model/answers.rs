@@ -74,6 +74,7 @@ pub(super) enum Reply {
     New(usize),
     Existing { task: usize, other_arguments: bool },
     InProgress { task: usize, other_arguments: bool },
+    Conflict { task: usize, other_arguments: bool, conflict: dtq::store::KeyConflict },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]

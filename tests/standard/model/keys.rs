@@ -1,5 +1,6 @@
 //! The model's keys: idempotency keys and unique keys.
 
+use dtq::store::KeyConflict;
 use dtq::types::Status;
 
 use super::answers::Reply;
@@ -29,11 +30,18 @@ impl Model {
             if let Some(status) = self.status_of(&owned) {
                 let task = owned.task;
                 let other_arguments = self.payload_differs(owned.task, payload);
-                return Some(if status.is_terminal() {
-                    Reply::Existing { task, other_arguments }
-                } else {
+                if !status.is_terminal() {
                     self.join(task, new, is_step);
-                    Reply::InProgress { task, other_arguments }
+                }
+                let conflict = match status {
+                    _ if new.merge_key().is_some() => None,
+                    _ if status.is_terminal() && status != Status::Succeeded => Some(KeyConflict::Ended(status)),
+                    _ => other_arguments.then_some(KeyConflict::OtherArguments),
+                };
+                return Some(match conflict {
+                    Some(conflict) => Reply::Conflict { task, other_arguments, conflict },
+                    None if status.is_terminal() => Reply::Existing { task, other_arguments },
+                    None => Reply::InProgress { task, other_arguments },
                 });
             }
         }
@@ -49,7 +57,7 @@ impl Model {
             }
             self.join(task, new, is_step);
             if is_cancelled {
-                return Some(Reply::InProgress { task, other_arguments });
+                return Some(Reply::Conflict { task, other_arguments, conflict: KeyConflict::BeingCancelled });
             }
         }
         Some(Reply::Existing { task, other_arguments })

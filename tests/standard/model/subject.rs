@@ -320,6 +320,9 @@ impl<'r> Store<'r> {
             &EnqueueOutcome::Refused(Refusal::InProgress { ref id, other_arguments }) => {
                 Reply::InProgress { task: self.number(id), other_arguments }
             }
+            &EnqueueOutcome::Refused(Refusal::Key { ref id, other_arguments, conflict }) => {
+                Reply::Conflict { task: self.number(id), other_arguments, conflict }
+            }
             other => panic!("no queue has a limit: {other:?}"),
         }
     }

@@ -149,9 +149,9 @@ impl Model {
     fn create_step(&mut self, workflow: usize, link: Link, new: &New, first_after_requeue: u32) {
         let (owner, is_refused) = match self.enqueue(link.task, new, true) {
             Reply::New(_) => return self.own(workflow, link),
-            Reply::Existing { task, other_arguments } | Reply::InProgress { task, other_arguments } => {
-                (task, other_arguments)
-            }
+            Reply::Existing { task, other_arguments }
+            | Reply::InProgress { task, other_arguments }
+            | Reply::Conflict { task, other_arguments, .. } => (task, other_arguments),
         };
         let is_earlier = |(of, number)| of == workflow && number < first_after_requeue;
         let of_owner = Link { task: owner, ..link };

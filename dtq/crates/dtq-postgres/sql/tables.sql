@@ -377,7 +377,7 @@ CREATE INDEX IF NOT EXISTS keys_by_expiry ON keys (queue, expires_at) WHERE expi
 CREATE TABLE IF NOT EXISTS order_members (
     task       bigint PRIMARY KEY,
     position   bigint NOT NULL,
-    held_until timestamptz,  -- of a dead letter that holds its group
+    held_until timestamptz,  -- of a dead letter that holds its group: its place among the dead letters
     queue      int NOT NULL,
     merges     boolean NOT NULL,
     key        text COLLATE "C" NOT NULL,  -- the unique key if it merges calls, and otherwise the group
@@ -480,6 +480,7 @@ CREATE TABLE IF NOT EXISTS schedules (
     last_task      text,
     spec           text NOT NULL,  -- see schedule_text.rs in dtq-core
     payload        bytea NOT NULL,
+    covered_until  text COLLATE "C",  -- where the next period begins, in RFC 3339
     PRIMARY KEY (queue, name)
 );
 CREATE INDEX IF NOT EXISTS schedules_to_check ON schedules (queue, check_at, name) WHERE check_at IS NOT NULL;

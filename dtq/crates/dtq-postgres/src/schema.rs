@@ -17,8 +17,11 @@ use crate::connection::url::Target;
 pub(crate) const VERSION: i32 = 2;
 
 /// The changes of the tables since format 1. Each is one transaction. A released one never changes.
-const STEPS: &[&str] =
-    &[include_str!("../sql/migrations/1_deadlines.sql"), include_str!("../sql/migrations/2_indexes.sql")];
+const STEPS: &[&str] = &[
+    include_str!("../sql/migrations/1_deadlines.sql"),
+    include_str!("../sql/migrations/2_indexes.sql"),
+    include_str!("../sql/migrations/3_periods.sql"),
+];
 
 const TABLES: &str = concat!(include_str!("../sql/tables.sql"), "\n", include_str!("../sql/view.sql"));
 

@@ -4,7 +4,7 @@ pub use dtq_core::schedule::{Recurrence, RecurrenceError};
 pub use dtq_core::store::{ActionOutcome, EventQuery, PruneReport, StoreError, StoreWarning};
 pub use dtq_core::types::binary::Bytes;
 pub use dtq_core::types::task_error::{BoxError, ClassifiedError, IntoTaskError, ResultExt, TaskError};
-pub use dtq_core::types::{Idempotency, UNLIMITED_ATTEMPTS, UniqueMode};
+pub use dtq_core::types::{Idempotency, Period, UNLIMITED_ATTEMPTS, UniqueMode};
 
 pub use crate::admin::{DecodeError, RowPage, TaskList, TaskRow};
 pub use crate::client::{

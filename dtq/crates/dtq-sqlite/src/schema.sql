@@ -181,7 +181,7 @@ CREATE TABLE group_order (
     grp        TEXT    NOT NULL,
     queue      INTEGER NOT NULL, -- queues.id
     position   INTEGER,          -- see queue_states.sequence; NULL once the task has left the group
-    held_until INTEGER           -- of a dead letter that holds the group: the end of its retention
+    held_until INTEGER           -- of a dead letter that holds the group: its place among the dead letters
 ) STRICT, WITHOUT ROWID;
 CREATE INDEX group_order_by_position ON group_order (queue, name, grp, position) WHERE position IS NOT NULL;
 CREATE INDEX group_order_by_key ON group_order (grp) WHERE substr(name, -1) = '/';
@@ -418,7 +418,8 @@ CREATE TABLE schedules (
     last_at        INTEGER,          -- the latest run that enqueued a task
     last_task      TEXT,             -- the id of its latest task
     enqueued       INTEGER NOT NULL,
-    skipped        INTEGER NOT NULL
+    skipped        INTEGER NOT NULL,
+    covered_until  TEXT              -- where the next period begins, in RFC 3339
 ) STRICT;
 CREATE UNIQUE INDEX schedules_by_name ON schedules (queue, name);
 CREATE INDEX schedules_by_check ON schedules (queue, check_at, name) WHERE check_at IS NOT NULL;

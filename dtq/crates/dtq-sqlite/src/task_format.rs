@@ -79,6 +79,9 @@ macro_rules! col {
 /// A bit in the key of a queued task that waits in a lane. It is higher than all other bits, so parked tasks sort last.
 pub(crate) const PARKED: i64 = 1 << 46;
 
+/// The same bit in the key of a dead letter that does not expire. It adds more than 2,000 years to its retention.
+pub(crate) const LASTING: i64 = PARKED;
+
 /// The value of the column `worker` until the first claim. It must match the default in `schema.sql`.
 pub(crate) const NO_WORKER: i64 = 1 << 31;
 
@@ -524,9 +527,9 @@ impl Head {
         self.status == Status::Queued && self.key >= PARKED
     }
 
-    /// Returns the key, without the [`PARKED`] bit if the task is queued.
+    /// Returns the key, without the [`PARKED`] or [`LASTING`] bit.
     pub(crate) fn place(&self) -> i64 {
-        if self.is_parked() { self.key & !PARKED } else { self.key }
+        if matches!(self.status, Status::Queued | Status::DeadLettered) { self.key & !PARKED } else { self.key }
     }
 
     /// Returns true if the task is finished and its retention is over. Callers then treat it as deleted.

@@ -3,14 +3,12 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use dtq::store::{ActionOutcome, Claim, ClaimKind, EnqueueOutcome, Refusal, TaskAction, Transition, WorkQuery};
+use dtq::store::{ActionOutcome, Claim, EnqueueOutcome, Refusal, TaskAction, Transition};
 use dtq::types::OnDeadLetter::{self, Hold, Release};
 use dtq::types::event::EventKind;
 use dtq::types::limits::LimitChanges;
 use dtq::types::{Delivery, Policy, Status, TaskId};
-use dtq_tests::{
-    DEFAULT, LEASE, TaskBuilder, World, claim_request, existing, failure, on_all_stores, queue, sized, task,
-};
+use dtq_tests::{LEASE, TaskBuilder, World, all_pages, claim_request, existing, failure, on_all_stores, sized, task};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -143,17 +141,29 @@ async fn a_discard_or_a_purge_releases_a_held_group(w: &World) {
     only(w, &first).await;
 }
 
-async fn a_hold_ends_with_the_retention_of_its_dead_letter(w: &World) {
+async fn a_dead_letter_that_holds_its_group_does_not_expire(w: &World) {
+    let fail_another = async || {
+        let running = w.running(task("a")).await;
+        w.fail(&running).await;
+        running.lease.task_id
+    };
+    let before = fail_another().await;
     let [first, second] = enqueue(w, Hold).await;
     w.fail(&only(w, &first).await).await;
-    w.advance(Policy::DEAD_LETTER_RETENTION - MINUTE);
-    assert_none_starts(w).await;
+    let after = fail_another().await;
+    let listed = async |tasks| Vec::from_iter(all_pages(&tasks, 1).await.into_iter().map(|task| task.id));
+    let letters = || w.tasks().status(Status::DeadLettered);
+    assert_eq!(listed(letters()).await, [before.clone(), first.clone(), after.clone()]);
+    assert_eq!(listed(letters().newest_first()).await, [after, first.clone(), before]);
 
-    w.advance(2 * MINUTE);
-    let query = WorkQuery { kind: ClaimKind::Tasks, queues: vec![queue(DEFAULT)], unknown: Vec::new() };
-    assert_eq!(w.store().next_work(query).await.unwrap(), [Some(Duration::ZERO)], "an idle worker must claim");
+    w.advance(Policy::DEAD_LETTER_RETENTION * 3);
+    assert_eq!(listed(letters()).await, std::slice::from_ref(&first));
+    assert!(w.sweep(10).await.is_empty());
+    assert_eq!((w.limits().await.held_group_count, listed(letters()).await), (1, vec![first.clone()]));
+
+    assert_eq!(w.act_on(&first, TaskAction::Discard).await, ActionOutcome::Done);
     only(w, &second).await;
-    assert_eq!(w.limits().await.held_group_count, 0);
+    assert!(w.get(&first).await.is_none(), "its usual retention is over");
 }
 
 async fn keys_and_the_depth_limit_apply_to_waiting_tasks(w: &World) {
@@ -194,7 +204,20 @@ async fn random_operations_keep_the_order(w: &World) {
     }
 }
 
+async fn a_dead_letter_that_owes_a_cleanup_does_not_expire(w: &World) {
+    let running = w.running(task("saga").workflow()).await;
+    w.store().advance(dtq_tests::first_advance(&running.lease, Vec::new())).await.unwrap();
+    let failure = dtq::types::Failure::new(dtq::types::ErrorKind::Cleanup, "the refund has failed");
+    w.settle_to(&running, Transition::Failed { failure }, Status::DeadLettered).await;
+    w.advance(Policy::DEAD_LETTER_RETENTION * 3);
+    w.sweep(1).await;
+    let sagas = w.tasks().status(Status::DeadLettered).error_kind(dtq::types::ErrorKind::Cleanup);
+    assert_eq!(all_pages(&sagas, 1).await.len(), 1);
+    w.requeue(&running.lease.task_id).await;
+}
+
 on_all_stores! {
+    a_dead_letter_that_owes_a_cleanup_does_not_expire,
     later_tasks_wait_and_other_groups_run,
     no_unfinished_attempt_lets_the_next_task_start,
     each_way_to_finish_releases_the_group,
@@ -203,7 +226,7 @@ on_all_stores! {
     tasks_expire_at_any_position,
     a_waiting_task_cannot_be_run_now,
     a_discard_or_a_purge_releases_a_held_group,
-    a_hold_ends_with_the_retention_of_its_dead_letter,
+    a_dead_letter_that_holds_its_group_does_not_expire,
     keys_and_the_depth_limit_apply_to_waiting_tasks,
     random_operations_keep_the_order,
 }

@@ -293,7 +293,29 @@ async fn a_reclaimed_task_waits_for_the_rate_of_the_queue(w: &World) {
     assert_eq!(w.sweep(10).await.len(), 0);
 }
 
+async fn a_cooldown_stops_the_tasks_that_share_the_rate_of_a_queue(w: &World) {
+    w.set_limits(LimitChanges::new().rate(Rate::per_second(100).burst(100))).await;
+    for is_resumed in [false, true] {
+        w.rate_limit(&w.running(task("a")).await, MINUTE).await;
+        w.enqueue(task("b")).await;
+        w.advance(MINUTE / 2);
+        assert_eq!(started(w).await, 0);
+        if is_resumed {
+            assert!(w.resume(DEFAULT).await);
+        } else {
+            w.advance(MINUTE / 2);
+        }
+        assert_eq!(started(w).await, 2);
+    }
+
+    w.set_limits(at_most(Rate::per_second(100))).await;
+    w.rate_limit(&w.running(task("a")).await, MINUTE).await;
+    w.enqueue(task("b")).await;
+    assert_eq!(started(w).await, 1, "`a` has a rate of its own");
+}
+
 on_all_stores! {
+    a_cooldown_stops_the_tasks_that_share_the_rate_of_a_queue,
     the_rate_of_a_group_is_reached,
     a_reclaimed_task_waits_for_the_rate_of_the_queue,
     a_queue_can_have_a_rate,

@@ -205,6 +205,7 @@ async fn what_was_done_by_hand_is_in_the_audit_log(w: &World) {
         latest: None,
         missed: 0,
         tasks: vec![schedule.spec.new_task()],
+        covered_until: None,
         overlap: schedule.spec.overlap,
         requested_by: Some(Actor::new("ben", "a customer waits")),
     };

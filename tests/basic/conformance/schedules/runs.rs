@@ -158,6 +158,7 @@ async fn what_was_asked_for_fires_also_when_it_is_paused_or_overlaps(w: &World) 
             latest: None,
             missed: 0,
             tasks: vec![schedule.spec.new_task()],
+            covered_until: None,
             overlap: schedule.spec.overlap,
             requested_by: Some(Actor::new("ann", "now")),
         };

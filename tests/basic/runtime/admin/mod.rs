@@ -1,6 +1,7 @@
 //! Operator actions through a client.
 
 mod bulk;
+mod counting;
 mod purge;
 mod requeue;
 mod typed;

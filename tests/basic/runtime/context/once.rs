@@ -227,7 +227,39 @@ async fn the_reports_of_the_work_are_stored_with_its_result(w: &World) {
     worker.stop().await;
 }
 
+async fn notes_once(ctx: &Context, probe: &Probe) -> Result<(), TaskError> {
+    let note = |scope: &str| {
+        probe.note(format!("{scope} of {}", ctx.task()));
+        async { Ok::<_, TaskError>(()) }
+    };
+    ctx.once("order-17", HOUR, || note("own")).await?;
+    ctx.once_shared("order-17", HOUR, || note("shared")).await?;
+    Ok(())
+}
+
+#[dtq::task]
+async fn once_charge(ctx: &Context, #[state] probe: &Probe) -> Result<(), TaskError> {
+    notes_once(ctx, probe).await
+}
+
+#[dtq::task]
+async fn once_refund(ctx: &Context, #[state] probe: &Probe) -> Result<(), TaskError> {
+    notes_once(ctx, probe).await
+}
+
+async fn a_key_belongs_to_its_function_unless_it_is_shared(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    for _ in 0..2 {
+        once_charge::enqueue().on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap();
+        once_refund::enqueue().on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap();
+    }
+    assert_eq!(fixture.probe.notes(), ["own of once_charge", "shared of once_charge", "own of once_refund"]);
+    worker.stop().await;
+}
+
 on_all_stores! {
+    a_key_belongs_to_its_function_unless_it_is_shared,
     a_retry_does_not_repeat_what_was_done,
     the_reports_of_the_work_are_stored_with_its_result,
     what_failed_inside_is_done_again_by_the_next_attempt,

@@ -6,3 +6,4 @@ mod declarations;
 mod on_failure;
 mod permanent_errors;
 mod task_keys;
+mod unknown_arguments;

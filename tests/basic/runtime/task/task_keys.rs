@@ -55,15 +55,14 @@ async fn a_key_is_as_readable_as_its_arguments(w: &World) {
 async fn a_known_idempotency_key_with_other_arguments_is_reported(w: &World) {
     let client = Client::with_store(w.store());
     let call = |cents| bills_order::enqueue("17".into(), cents).on(&client);
-    assert!(!call(500).await.unwrap().payload_differs());
-    // While the task is unfinished, only a call sent together with it gets a handle.
-    assert!(matches!(call(900).await, Err(EnqueueError::InProgress { .. })));
+    call(500).await.unwrap();
+    assert!(matches!(call(500).await, Err(EnqueueError::InProgress { .. })));
+    assert!(matches!(call(900).await, Err(EnqueueError::OtherArguments { .. })));
     w.succeed(&w.claim_one().await).await;
-    assert!(!call(500).await.unwrap().payload_differs());
-    assert!(call(900).await.unwrap().payload_differs());
+    assert!(call(500).await.unwrap().is_duplicate());
+    assert!(matches!(call(900).await, Err(EnqueueError::OtherArguments { .. })));
     let twins = bills_order::enqueue_many([("18".into(), 1), ("18".into(), 1), ("18".into(), 2)]).on(&client);
-    let differs: Vec<_> = twins.await.unwrap().iter().map(dtq::Handle::payload_differs).collect();
-    assert_eq!(differs, [false, false, true]);
+    assert!(matches!(twins.await, Err(EnqueueError::OtherArguments { .. })));
 }
 
 async fn an_owned_unique_key_with_other_arguments_is_reported(w: &World) {
@@ -181,7 +180,35 @@ async fn a_key_of_all_arguments_refuses_a_nested_hash_set(w: &World) {
     counts_tagged_pages::enqueue(vec![TaggedPage::default()]).on(&w.client()).await.unwrap();
 }
 
+async fn a_corrected_call_learns_that_the_task_of_its_key_has_failed(w: &World) {
+    let client = Client::with_store(w.store());
+    let call = |cents| bills_order::enqueue("17".into(), cents).on(&client);
+    call(0).await.unwrap();
+    w.fail(&w.claim_one().await).await;
+    for cents in [0, 500] {
+        let error = call(cents).await.unwrap_err();
+        assert!(matches!(error, EnqueueError::NotSucceeded { status: Status::DeadLettered, .. }), "{error}");
+    }
+    // The remedy that the error names.
+    assert!(!call(500).idempotency_key("order-17-corrected").await.unwrap().is_duplicate());
+}
+
+#[dtq::task(unique(key = "{feed}", until = "finished"))]
+async fn polls_feed(feed: u64) -> String {
+    polls_feed::enqueue(feed).delay(DAY).await.unwrap_err().to_string()
+}
+
+async fn a_task_cannot_be_skipped_as_a_duplicate_of_its_caller(w: &World) {
+    let fixture = dtq_tests::WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let error = polls_feed::enqueue(1).on(&fixture.client).await.unwrap().result(dtq_tests::TIMEOUT).await.unwrap();
+    assert!(error.contains("TaskError::snooze"), "{error}");
+    worker.stop().await;
+}
+
 on_all_stores! {
+    a_corrected_call_learns_that_the_task_of_its_key_has_failed,
+    a_task_cannot_be_skipped_as_a_duplicate_of_its_caller,
     a_key_of_all_arguments_refuses_a_nested_hash_set,
     a_key_of_all_arguments_does_not_serialize_them_again,
     a_call_for_a_fixed_time_moves_its_task_in_any_status,

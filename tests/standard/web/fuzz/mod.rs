@@ -109,6 +109,7 @@ fn valid_requests(now: &str) -> Vec<(&'static str, Value)> {
         ("PUT /schedules/{schedule}", scheduled(json!({ "every": "12h", "overlap": "skip" }))),
         ("POST /schedules/{schedule}/pause", reason.clone()),
         ("POST /schedules/{schedule}/resume", reason.clone()),
+        ("POST /schedules/{schedule}/backfill", json!({ "from": "2025-03-01", "to": "2025-03-02" })),
         ("POST /schedules/{schedule}/run", reason),
     ]
 }

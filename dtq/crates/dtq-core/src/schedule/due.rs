@@ -3,21 +3,7 @@
 use std::time::Duration;
 
 use super::Recurrence;
-use crate::types::{Timestamp, Timing};
-
-/// The due runs of a schedule.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Due {
-    /// The latest due runs, in order. The caller limits their number.
-    pub runs: Vec<Timestamp>,
-    /// The number of all due runs, at most `MAX_COUNT`.
-    pub count: usize,
-    /// The first run after now.
-    pub next: Option<Timestamp>,
-}
-
-/// The maximum number of runs to count, which limits the cost after a long outage.
-const MAX_COUNT: usize = 10_000;
+use crate::types::{Schedule, Timestamp, Timing};
 
 /// A cron schedule repeats no run if the clock is set back by at most this much.
 const SMALL_SETBACK: Duration = Duration::from_secs(5 * 60);
@@ -37,26 +23,29 @@ pub fn first_run(recurrence: &Recurrence, after: Timestamp, last: Option<Timesta
     if first == last || is_small_setback { recurrence.next_after(last) } else { Some(first) }
 }
 
-/// Returns the latest `max` runs from `from` (inclusive) to `now`.
-pub fn due(recurrence: &Recurrence, from: Timestamp, now: Timestamp, max: usize) -> Due {
-    let next = recurrence.next_after(now);
-    let before = Timestamp::from_millis(from.as_millis().saturating_sub(1));
-    let count = between(recurrence, before, now).take(MAX_COUNT).count();
-    // Search back from now, twice as far each time. The cost depends on the number of runs to return, not on
-    // the length of the outage.
-    let mut back: i64 = 60_000;
+/// Returns the runs after `after`, up to and including `until`.
+pub fn runs_between(recurrence: &Recurrence, after: Timestamp, until: Timestamp) -> impl Iterator<Item = Timestamp> {
+    let runs = std::iter::successors(recurrence.next_after(after), |run| recurrence.next_after(*run));
+    runs.take_while(move |run| *run <= until)
+}
+
+/// Returns the last run up to and including `until`, or the start of 1970 if there is none.
+pub fn last_run(recurrence: &Recurrence, until: Timestamp) -> Timestamp {
+    // The search goes twice as far back each time, so its cost does not depend on the number of earlier runs.
+    let mut back = Duration::from_secs(1);
     loop {
-        let begin = Timestamp::from_millis(now.as_millis().saturating_sub(back)).max(before);
-        let mut runs: Vec<_> = between(recurrence, begin, now).collect();
-        if runs.len() >= max || begin == before {
-            runs.drain(..runs.len().saturating_sub(max));
-            return Due { runs, count, next };
+        let begin = until.minus(back).max(Timestamp::default());
+        match runs_between(recurrence, begin, until).last() {
+            Some(run) => return run,
+            None if begin == Timestamp::default() => return begin,
+            None => back *= 2,
         }
-        back = back.saturating_mul(2);
     }
 }
 
-fn between(recurrence: &Recurrence, after: Timestamp, until: Timestamp) -> impl Iterator<Item = Timestamp> {
-    let runs = std::iter::successors(recurrence.next_after(after), |run| recurrence.next_after(*run));
-    runs.take_while(move |run| *run <= until)
+/// Returns where the next period of a schedule begins. `first` is its earliest run that has no task yet. Stored times
+/// after `now` are from before the clock was set back.
+pub fn period_start(schedule: &Schedule, recurrence: &Recurrence, first: Timestamp, now: Timestamp) -> Timestamp {
+    let stored = schedule.covered_until.or(schedule.last_run_at).filter(|end| *end <= now);
+    stored.unwrap_or_else(|| last_run(recurrence, first.minus(Duration::from_millis(1))))
 }

@@ -19,7 +19,7 @@ use std::fmt;
 use std::time::Duration;
 
 use dtq_syntax::cron::Cron;
-pub use due::{Due, due, first_run};
+pub use due::{first_run, last_run, period_start, runs_between};
 use zone::Zone;
 
 use crate::types::{Timestamp, Timing};

@@ -131,7 +131,7 @@ mod zones {
     #[test]
     fn a_skipped_time_is_due_at_the_moment_of_the_change() {
         let change = at("2026-03-08T07:00Z");
-        assert_eq!(due(&recurrence("30 2 * * *", NEW_YORK), change, change, 1).runs, [change]);
+        assert_eq!(last_run(&recurrence("30 2 * * *", NEW_YORK), change), change);
     }
 
     #[test]
@@ -269,15 +269,9 @@ mod zones {
 }
 
 #[test]
-fn after_a_long_outage_only_the_latest_runs_are_returned() {
-    let minutely = recurrence("* * * * *", "UTC");
+fn the_last_run_is_found_however_long_ago_it_was() {
     let now = at("2026-05-01T00:00Z");
-    let all = due(&minutely, at("2026-04-30T23:57Z"), now, 10);
-    assert_eq!(all.runs.len(), 4, "both ends count");
-    assert_eq!(all.next, Some(at("2026-05-01T00:01Z")));
-    let latest = due(&minutely, at("1990-01-01T00:00Z"), now, 2);
-    assert_eq!(latest.runs, [at("2026-04-30T23:59Z"), now]);
-    let rare = due(&recurrence("0 0 29 2 *", "UTC"), at("2000-01-01T00:00Z"), now, 2);
-    assert_eq!(rare.runs, [at("2020-02-29T00:00Z"), at("2024-02-29T00:00Z")]);
-    assert_eq!(due(&minutely, now.plus(Duration::from_secs(60)), now, 2).runs, []);
+    assert_eq!(last_run(&recurrence("* * * * *", "UTC"), now), now);
+    assert_eq!(last_run(&recurrence("0 0 29 2 *", "UTC"), now), at("2024-02-29T00:00Z"));
+    assert_eq!(last_run(&recurrence("0 0 29 2 *", "UTC"), at("1971-01-01T00:00Z")), at("1970-01-01T00:00Z"));
 }

@@ -13,6 +13,9 @@ use crate::types::{
     Timing, check_task_name,
 };
 
+/// Stands for [`OverlapPolicy::Skip`] beside [`MissedRunPolicy::All`], so that no program skips such a run.
+const WAIT: &str = "wait";
+
 /// The stored fields. Unknown fields are ignored, because a newer version may have written them.
 #[derive(Serialize, Deserialize)]
 struct Text {
@@ -44,6 +47,7 @@ struct Text {
 /// Returns the stored form. Equal definitions have equal texts.
 pub fn write(spec: &ScheduleSpec) -> String {
     let (cron, zone, every_ms) = spec.timing.parts();
+    let waits = (spec.missed, spec.overlap) == (MissedRunPolicy::All, OverlapPolicy::Skip);
     let text = Text {
         task: spec.task.clone(),
         payload_hash: format!("{:016x}", canonical::text_hash(&spec.payload)),
@@ -51,7 +55,7 @@ pub fn write(spec: &ScheduleSpec) -> String {
         zone,
         every_ms,
         missed: spec.missed.as_str().into(),
-        overlap: spec.overlap.as_str().into(),
+        overlap: if waits { WAIT } else { spec.overlap.as_str() }.into(),
         priority: spec.priority.level(),
         group: spec.group.clone(),
         policy: spec.policy,
@@ -79,7 +83,7 @@ pub fn read(id: ScheduleId, text: &str, payload: Bytes) -> Option<ScheduleSpec> 
         id,
         timing,
         missed: MissedRunPolicy::ALL.into_iter().find(|one| one.as_str() == text.missed)?,
-        overlap: OverlapPolicy::ALL.into_iter().find(|one| one.as_str() == text.overlap)?,
+        overlap: OverlapPolicy::ALL.into_iter().find(|one| one.as_str() == text.overlap.replace(WAIT, "skip"))?,
         task: text.task,
         payload,
         priority: Priority::new(text.priority).ok()?,
@@ -130,7 +134,7 @@ mod tests {
         for bad in [
             "",
             "{}",
-            &good.replace("skip", "maybe"),
+            &good.replace("wait", "maybe"),
             &good.replace("every_ms", "each_ms"),
             &good.replace("report", "\\u001b[2J"),
         ] {

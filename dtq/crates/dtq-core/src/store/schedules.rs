@@ -33,6 +33,9 @@ pub trait ScheduleStore: Send + Sync {
     /// So each run applies once, even if several workers compute it. With [`OverlapPolicy::Skip`] no task
     /// is enqueued while the previous one is unfinished. The audit log records runs that were requested by hand.
     ///
+    /// When a task with `NewTask::schedule` succeeds, the same transition advances [`Schedule::covered_until`] to the
+    /// end of its period. The schedule then gets a new revision.
+    ///
     /// A run also affects the schedule's previous task, unless that was requeued or is a started workflow. These rules
     /// apply only if both tasks have `NewTask::schedule` set:
     ///
@@ -139,9 +142,11 @@ pub struct ScheduleRun {
     /// The number of earlier runs that are skipped, because no worker was running in time. It is added to
     /// [`Schedule::skipped`].
     pub missed: u32,
-    /// One task for each run. They are equal, for the schedule's queue and ready immediately.
+    /// One task for each run. They have the same payload, and neither a key nor a delay.
     pub tasks: Vec<NewTask>,
-    /// [`ScheduleSpec::overlap`] of the same schedule, so that a store need not parse its definition.
+    /// The new [`Schedule::covered_until`], unless the run is skipped; `None` leaves it as it is.
+    pub covered_until: Option<Timestamp>,
+    /// Whether the run is skipped while the last task is unfinished.
     pub overlap: OverlapPolicy,
     /// Who requested a run by hand, and why; `None` for a scheduled run. A requested run applies even if the schedule
     /// is paused or its last task is unfinished, and does not change `next`.

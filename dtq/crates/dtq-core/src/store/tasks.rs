@@ -466,7 +466,8 @@ pub enum Transition {
         failure: Failure,
     },
     /// `running` to `queued`, with the same attempt number. The record keeps the failure. Until `delay` has passed, no
-    /// task of the same group starts, or no task with this name if the task has no group. A cooldown that is already
+    /// task of the same group starts. Without a group, that is no task of the queue if only the queue has a rate, and
+    /// otherwise no task with this name. A cooldown that is already
     /// running is never shortened. Afterwards, this task starts before the others of its group and priority, or before
     /// all others if it has no group. Event: `Released`.
     RateLimited {

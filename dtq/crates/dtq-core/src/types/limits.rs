@@ -383,7 +383,7 @@ buildable!(
     #[derive(Debug, Clone, PartialEq, Eq, Default)]
     #[non_exhaustive]
     pub struct TaskLimit {
-        /// The name of the task.
+        /// The name of the task, or [`TaskLimit::WHOLE_QUEUE`].
         pub task: String,
         /// The concurrency limit that its workers declare.
         pub declared_concurrency: Option<u32>,
@@ -412,6 +412,9 @@ buildable!(
 );
 
 impl TaskLimit {
+    /// The name under which the cooldown of a whole queue is stored and listed.
+    pub const WHOLE_QUEUE: &'static str = "*";
+
     /// Returns the effective rate limit.
     pub fn rate(&self) -> Limit<Rate> {
         let declared = self.declared_rate.map_or(Limit::Unlimited, Limit::AtMost);

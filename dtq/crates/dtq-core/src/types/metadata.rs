@@ -32,7 +32,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 pub struct Metadata(Option<Arc<BTreeMap<String, String>>>);
 
 impl Metadata {
-    /// The maximum number of pairs, not counting [`Metadata::TRACEPARENT`].
+    /// The maximum number of pairs, not counting [`Metadata::TRACEPARENT`] and [`Metadata::PERIOD`].
     pub const MAX_PAIRS: usize = 16;
 
     /// The maximum length of a key in bytes.
@@ -43,6 +43,9 @@ impl Metadata {
 
     /// The key of the span that enqueued the task, in the format of W3C Trace Context. `opentelemetry!` sets it.
     pub const TRACEPARENT: &'static str = "traceparent";
+
+    /// The key of the [`Period`](super::Period) of a schedule's run.
+    pub const PERIOD: &'static str = "dtq.period";
 
     /// Creates metadata without pairs.
     pub const fn new() -> Self {
@@ -99,7 +102,7 @@ impl Metadata {
     /// Returns the rule that the pairs break, if any.
     #[doc(hidden)]
     pub fn validation_error(&self) -> Option<&'static str> {
-        let counted_pairs = self.iter().filter(|(key, _)| *key != Self::TRACEPARENT).count();
+        let counted_pairs = self.iter().filter(|(key, _)| ![Self::TRACEPARENT, Self::PERIOD].contains(key)).count();
         if counted_pairs > Self::MAX_PAIRS {
             return Some(
                 "a task can have at most 16 pairs, including those that it inherits: pass other data as arguments",

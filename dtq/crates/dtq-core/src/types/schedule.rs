@@ -12,7 +12,8 @@ use super::id::TaskId;
 use super::metadata::Metadata;
 use super::name::{NameError, Priority, QueueName, check_schedule_name};
 use super::on_failure::FailureHandler;
-use super::options::{NewTask, OwnOptions};
+use super::options::{NewTask, OnDeadLetter, OwnOptions};
+use super::period::Period;
 use super::policy::Policy;
 use super::timestamp::Timestamp;
 
@@ -104,17 +105,17 @@ pub enum MissedRunPolicy {
     /// [`MissedRunPolicy::GRACE_PERIOD`], or when a later one is due. The time that a worker needs for the runs of
     /// other schedules does not count.
     Skip,
-    /// One task is enqueued for all missed runs.
+    /// One task is enqueued, whose [`Period`] covers all missed runs.
     #[default]
     Once,
-    /// One task is enqueued for each of the latest [`MissedRunPolicy::MAX_RUNS`] missed runs.
+    /// Each run gets its own task, even if it was due during a pause.
     All,
 }
 
 impl MissedRunPolicy {
     /// How late a run may be before it counts as missed: one minute.
     pub const GRACE_PERIOD: Duration = Duration::from_secs(60);
-    /// The maximum number of missed runs that are enqueued at a time.
+    /// The maximum number of missed runs that one transition enqueues. The others follow at once.
     pub const MAX_RUNS: usize = 100;
 
     /// All policies.
@@ -137,10 +138,11 @@ impl MissedRunPolicy {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum OverlapPolicy {
-    /// A new task is enqueued anyway.
-    #[default]
+    /// A new task starts anyway. Its [`Period`] includes that of the unfinished one, except with
+    /// [`MissedRunPolicy::All`].
     Allow,
-    /// The run is skipped. This cannot be combined with [`MissedRunPolicy::All`].
+    /// The run is skipped, and the next one covers its [`Period`]. With [`MissedRunPolicy::All`], it waits instead.
+    #[default]
     Skip,
 }
 
@@ -215,33 +217,55 @@ impl ScheduleSpec {
         })
     }
 
-    /// Returns the task to enqueue for one run.
+    /// Returns the call that the schedule makes.
     #[doc(hidden)]
     pub fn new_task(&self) -> NewTask {
-        let queue = self.id.queue.clone();
-        let may_be_superseded = self.missed != MissedRunPolicy::All && !self.policy.workflow;
         NewTask {
-            schedule: if may_be_superseded { Some(self.id.name().to_owned()) } else { None },
+            schedule: (self.missed != MissedRunPolicy::All).then(|| self.id.name().to_owned()),
             priority: self.priority,
             group: self.group.clone(),
             policy: self.policy,
             own_options: self.own_options,
             on_failure: self.on_failure.clone(),
             metadata: self.metadata.clone(),
-            ..NewTask::new(queue, self.task.as_str(), self.payload.clone())
+            ..NewTask::new(self.id.queue.clone(), self.task.as_str(), self.payload.clone())
         }
     }
 
     /// Returns the task for a run, given the time until the next one. The default retention is extended to that time,
     /// up to 7 days, so that the result of the latest run stays available.
     #[doc(hidden)]
-    pub fn task_before(&self, next_run: Duration) -> NewTask {
+    pub fn run(&self, period: Period, next_run: Duration) -> NewTask {
         const MAX_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
         let mut task = self.new_task();
+        task.metadata.insert(Metadata::PERIOD, period.to_string());
         if task.policy.retention == Policy::DEFAULT.retention && !self.own_options.is_some_and(|own| own.retention) {
             task.policy.retention = next_run.clamp(Policy::DEFAULT.retention, MAX_RETENTION);
         }
+        if self.missed == MissedRunPolicy::All { self.in_order(task) } else { task }
+    }
+
+    /// Returns the task that runs a past period again. No later run replaces or covers it.
+    #[doc(hidden)]
+    pub fn backfill(&self, period: Period) -> NewTask {
+        self.in_order(NewTask { schedule: None, ..self.run(period, Duration::ZERO) })
+    }
+
+    /// Lets a task wait for the earlier ones of the schedule, unless they may overlap.
+    fn in_order(&self, mut task: NewTask) -> NewTask {
+        if self.overlap == OverlapPolicy::Skip {
+            let holds = self.missed == MissedRunPolicy::All && task.policy.dead_letter;
+            task.ordered = Some(if holds { OnDeadLetter::Hold } else { OnDeadLetter::Release });
+            task.group.get_or_insert_with(|| format!("schedule:{}", self.id.name));
+        }
         task
+    }
+
+    /// Returns [`Schedule::covered_until`] after a run was enqueued. With [`MissedRunPolicy::All`], the period is left to
+    /// its task. Otherwise the next run covers it again, unless that task succeeds.
+    #[doc(hidden)]
+    pub fn covered_after(&self, period: Period) -> Timestamp {
+        if self.missed == MissedRunPolicy::All { period.end } else { period.start }
     }
 }
 
@@ -274,7 +298,8 @@ buildable!(
         pub spec: ScheduleSpec,
         /// Where the schedule was declared.
         pub origin: ScheduleOrigin,
-        /// The revision, which increases with each change, and when the store's clock is set back.
+        /// The revision, which increases with each change and each successful run, and when the store's clock is set
+        /// back.
         pub revision: u64,
         /// True while the schedule is paused. It enqueues no tasks until it is resumed.
         pub paused: bool,
@@ -288,6 +313,8 @@ buildable!(
         pub next_run_at: Option<Timestamp>,
         /// The time of the latest run that enqueued a task.
         pub last_run_at: Option<Timestamp>,
+        /// Where the [`Period`] of the next run begins; `None` before the first run.
+        pub covered_until: Option<Timestamp>,
         /// The id of the latest task.
         pub last_task_id: Option<TaskId>,
         /// The number of tasks that were enqueued.

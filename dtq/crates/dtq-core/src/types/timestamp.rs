@@ -10,6 +10,12 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 pub struct Timestamp(i64);
 
 impl Timestamp {
+    /// Reads the text that `Display` writes.
+    #[doc(hidden)]
+    pub fn parse(text: &str) -> Option<Self> {
+        humantime::parse_rfc3339(text).ok().map(Self::from)
+    }
+
     /// The latest timestamp that this type can represent.
     pub const MAX: Self = Self(i64::MAX);
 

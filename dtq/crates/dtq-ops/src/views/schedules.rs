@@ -31,6 +31,8 @@ pub(crate) struct ScheduleView {
     declared: bool,
     next_run_at: Option<Timestamp>,
     last_run_at: Option<Timestamp>,
+    /// Where the period of the next run begins.
+    covered_until: Option<Timestamp>,
     last_task_id: Option<TaskId>,
     /// The number of tasks that it has enqueued.
     enqueued: u64,
@@ -59,6 +61,7 @@ impl ScheduleView {
             declared: schedule.declared,
             next_run_at: info.next,
             last_run_at: schedule.last_run_at,
+            covered_until: schedule.covered_until,
             last_task_id: schedule.last_task_id.clone(),
             enqueued: schedule.enqueued,
             skipped: schedule.skipped,
@@ -78,6 +81,21 @@ pub(crate) struct ScheduleRunView {
 impl ScheduleRunView {
     pub(crate) fn new(id: &ScheduleId, task_id: &TaskId) -> Self {
         Self { id: id.to_string(), task_id: task_id.clone() }
+    }
+}
+
+/// The tasks that run past periods of a schedule again.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Backfill))]
+pub(crate) struct BackfillView {
+    id: String,
+    /// One task for each period, the earliest first.
+    task_ids: Vec<TaskId>,
+}
+
+impl BackfillView {
+    pub(crate) fn new(id: &ScheduleId, task_ids: Vec<TaskId>) -> Self {
+        Self { id: id.to_string(), task_ids }
     }
 }
 

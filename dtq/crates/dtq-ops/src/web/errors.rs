@@ -340,7 +340,9 @@ impl From<ScheduleError> for HttpError {
             ScheduleError::Store(error) => error.into(),
             ScheduleError::Enqueue(error) => error.into(),
             ScheduleError::NotFound(_) => Self::not_found(error.to_string()),
-            ScheduleError::Name(_) | ScheduleError::Recurrence(_) => Self::invalid(error.to_string()),
+            ScheduleError::Name(_) | ScheduleError::Recurrence(_) | ScheduleError::Range { .. } => {
+                Self::invalid(error.to_string())
+            }
             _ => Self::conflict(error.to_string()),
         }
     }

@@ -105,7 +105,7 @@ END $$;
 
 CREATE FUNCTION discard_dead_letter(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    UPDATE tasks SET discarded_at = clock() WHERE id = _task.id;
+    UPDATE tasks SET discarded_at = clock(), delete_at = dead_letter_place(delete_at) WHERE id = _task.id;
     PERFORM record_change(_task, _event => NULL, _was => 'dead_lettered'), leave_order(ARRAY[_task.id]);
 END $$;
 

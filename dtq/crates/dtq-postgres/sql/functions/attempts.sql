@@ -65,6 +65,7 @@ BEGIN
             WHERE task.cancel_reason IS NULL AND NOT has_expired(task)
               -- Neither its queue, nor its name, nor its group is stopped. It already has its permits.
               AND queues.pause IS NULL AND queues.concurrency IS DISTINCT FROM 0
+              AND NOT (name_gate(queues, limits_of(task.queue, whole_queue()))).is_stopped
               AND NOT (name_gate(queues, limits)).is_stopped
               AND (task.group_name = '' OR NOT (group_gate(queues, limits, task.group_name)).is_stopped))
         FROM jsonb_to_recordset(_attempts) AS attempt (lease lease)));

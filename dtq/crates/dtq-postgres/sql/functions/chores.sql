@@ -29,7 +29,6 @@ BEGIN
         WHEN 'cancel', 'change', 'signal', 'complete' THEN RETURN apply_request(_queue.id, _chore.items[1], _deadline);
         WHEN 'promote' THEN PERFORM promote_if_due(_chore.items[1]);
         WHEN 'reclaim' THEN PERFORM reclaim_if_lost(_chore.items[1]);
-        WHEN 'release' THEN PERFORM leave_order(_chore.items);
         WHEN 'delete' THEN PERFORM delete_records(_queue.id, _chore.items);
         WHEN 'clean up' THEN RETURN clean_up_tables(_queue, _events_to_keep);
     END CASE;

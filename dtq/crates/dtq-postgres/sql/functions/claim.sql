@@ -17,11 +17,7 @@ BEGIN
                AND NOT is_set_aside(_queue, id)
              ORDER BY timer_at LIMIT 1) AS first),
         -- A schedule is due.
-        (SELECT check_at FROM schedules WHERE queue = _queue.id AND check_at IS NOT NULL ORDER BY check_at LIMIT 1),
-        -- A dead letter stops holding its ordered group.
-        (SELECT held_until FROM order_members
-         WHERE queue = _queue.id AND held_until IS NOT NULL AND NOT is_set_aside(_queue, task)
-         ORDER BY held_until LIMIT 1));
+        (SELECT check_at FROM schedules WHERE queue = _queue.id AND check_at IS NOT NULL ORDER BY check_at LIMIT 1));
 END $$;
 
 -- Like `first_timer`, but looks only as far ahead as is cheap. See `horizon`.
@@ -68,16 +64,10 @@ END $$;
 CREATE FUNCTION fire_timers(_queue queues) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
-    _ended_holds bigint[];
     _expired bigint[];
     _due bigint[];
     _urgent bigint[];
 BEGIN
-    _ended_holds := ARRAY(SELECT task FROM order_members
-                          WHERE queue = _queue.id AND held_until <= _now AND NOT is_set_aside(_queue, task)
-                          ORDER BY held_until LIMIT batch_size());
-    PERFORM do_chores(_queue, chore_for_each('release', _ended_holds));
-
     -- The only timer of a queued task is its expiry. It comes before the others, because it can make a workflow due.
     _expired := ARRAY(SELECT * FROM due_tasks(_queue, '{queued}', _now));
     PERFORM do_chores(_queue, chore_for_each('promote', _expired));

@@ -90,20 +90,25 @@ CREATE FUNCTION running_tasks(_queue queues) RETURNS SETOF tasks LANGUAGE sql ST
     SELECT * FROM tasks WHERE queue = _queue.id AND status_name(status) = 'running' AND lease_until >= _queue.min_time
 $$;
 
--- Returns what the queue's own limits permit. Here and below, resumptions use no permit.
+-- The name in `limits` under which a whole queue has its cooldown: `TaskLimit::WHOLE_QUEUE`.
+CREATE FUNCTION whole_queue() RETURNS text IMMUTABLE RETURN '*';
+
+-- Returns what the queue's own limits and its cooldown permit. Here and below, resumptions use no permit.
 CREATE FUNCTION queue_gate(_queue queues) RETURNS gate LANGUAGE plpgsql AS $$
 DECLARE
     _running bigint;
     _state claim_states;
+    _cooldown_until timestamptz;
 BEGIN
     IF _queue.concurrency IS NOT NULL THEN
         SELECT count(*) INTO _running FROM running_tasks(_queue) WHERE NOT is_resumption;
     END IF;
     IF _queue.rate IS NOT NULL THEN
         SELECT * INTO _state FROM claim_states WHERE queue = _queue.id;
+        _cooldown_until := (limits_of(_queue.id, whole_queue())).cooldown_until;
     END IF;
     RETURN gate_of(_queue.concurrency, _running, _queue.rate,
-                   _state.rate_used_to, _state.rate_used_at, _state.rate_interval, NULL);
+                   _state.rate_used_to, _state.rate_used_at, _state.rate_interval, _cooldown_until);
 END $$;
 
 -- Returns the limits of a task name, or empty limits if it has no row.
@@ -167,13 +172,16 @@ BEGIN
                    _state.rate_used_to, _state.rate_used_at, _state.rate_interval, _state.cooldown_until);
 END $$;
 
--- Lets no task of the same group start for a while, or none with the same name if the task has no group. It never
+-- Lets no task of the same group start for a while, or none that shares its rate if the task has no group. It never
 -- shortens a cooldown.
 CREATE FUNCTION start_cooldown(_task tasks, _until timestamptz) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    _shares_rate boolean := (read_queue(_task.queue)).rate IS NOT NULL
+                            AND (limits_of(_task.queue, _task.name)).rate IS NULL;
 BEGIN
     IF NOT _task.has_group THEN
         INSERT INTO limits AS old (queue, name, cooldown_until, cooldown_length)
-        VALUES (_task.queue, _task.name, _until, _until - clock())
+        VALUES (_task.queue, CASE WHEN _shares_rate THEN whole_queue() ELSE _task.name END, _until, _until - clock())
         ON CONFLICT (queue, name) DO UPDATE SET cooldown_until = _until, cooldown_length = excluded.cooldown_length
         WHERE old.cooldown_until IS NULL OR old.cooldown_until < _until;
         PERFORM rules_changed(_task.queue);

@@ -109,7 +109,7 @@ END $$;
 
 -- Returns the ids and the positions of a page. The order and its direction vary, so the statement is put together here.
 -- Its parameters: $1 the queue, $2 the status, $3 now, $4 the cursor, $5 the limit, $6 `min_time`, $7 the tasks of the
--- group.
+-- group, $8 the least `delete_at` of a dead letter that does not expire.
 CREATE FUNCTION page_of(_queue queues, _request jsonb, _after tasks, _now timestamptz)
 RETURNS TABLE (_id bigint, _position text) LANGUAGE plpgsql STABLE SET timezone = 'UTC' AS $$
 DECLARE
@@ -121,13 +121,17 @@ DECLARE
         WHEN _status = 'queued' THEN
             ARRAY['NOT has_group AND position IS NOT NULL', 'has_group AND position IS NOT NULL']
         WHEN _status = 'running' THEN ARRAY[$c$status_name(status) = 'running' AND lease_until >= $6$c$]
-        WHEN (_request -> 'only_unfinished_sagas')::boolean THEN
-            ARRAY[$c$status = 'dead_lettered' AND failures[cardinality(failures)] ->> 'kind' = 'cleanup'
-                     AND delete_at > $3 AND discarded_at IS NULL$c$]
-        ELSE ARRAY['status = $2 AND delete_at > $3 AND discarded_at IS NULL'] END;
-    _order text := format('ORDER BY major %1$s, minor %1$s LIMIT $5', CASE WHEN _is_reversed THEN 'DESC' END);
+        WHEN _status = 'dead_lettered' THEN ARRAY(
+            SELECT concat_ws(' AND ', $c$status = 'dead_lettered' AND discarded_at IS NULL$c$, lifetime, CASE
+                WHEN (_request -> 'only_unfinished_sagas')::boolean
+                THEN $c$failures[cardinality(failures)] ->> 'kind' = 'cleanup'$c$ END)
+            FROM unnest(ARRAY['delete_at > $3 AND delete_at < $8', 'delete_at >= $8']) AS lifetime)
+        ELSE ARRAY['status = $2 AND delete_at > $3'] END;
+    -- What each part has added to the first column.
+    _offsets text[] := ARRAY[NULL, CASE _status WHEN 'dead_lettered' THEN 'lasting_offset()' END];
+    _direction text := CASE WHEN _is_reversed THEN 'DESC' END;
     _range text := CASE WHEN _request ? 'after' THEN
-        format('AND (%I, %I) %s (($4).%1$I, ($4).%2$I)',
+        format('AND (%I, %I) %s (($4).%1$I %%s, ($4).%2$I)',
                _columns[1], _columns[2], CASE WHEN _is_reversed THEN '<' ELSE '>' END) END;
     -- A small group is read through its own index, see `TaskQuery::group`.
     _of_group bigint[] := ARRAY(SELECT id FROM tasks
@@ -136,12 +140,16 @@ DECLARE
                          THEN '(SELECT * FROM tasks WHERE id = ANY ($7) OFFSET 0) AS tasks' ELSE 'tasks' END;
 BEGIN
     RETURN QUERY EXECUTE format(
-        $page$SELECT id, replace(to_jsonb(major) #>> '{}', '+00:00', 'Z') || '_' || minor FROM (%s) AS parts %s$page$,
-        (SELECT string_agg(format('(SELECT id, %I AS major, %I AS minor FROM %s WHERE queue = $1 AND %s %s %s)',
-                                  _columns[1], _columns[2], _source, part, _range, _order), ' UNION ALL ')
-         FROM unnest(_parts) AS part),
-        _order)
-    USING _queue.id, _status, _now, _after, (_request -> 'limit')::int, _queue.min_time, _of_group;
+        $page$SELECT id, replace(to_jsonb(major) #>> '{}', '+00:00', 'Z') || '_' || minor FROM (%s) AS parts
+              ORDER BY major %2$s, minor %2$s LIMIT $5$page$,
+        (SELECT string_agg(format('(SELECT id, %1$I %3$s AS major, %2$I AS minor FROM %4$s WHERE queue = $1 AND %5$s %6$s
+                                    ORDER BY %1$I %7$s, %2$I %7$s LIMIT $5)',
+                                  _columns[1], _columns[2], '- ' || _offsets[ordinality], _source, part,
+                                  format(_range, '+ ' || _offsets[ordinality]), _direction), ' UNION ALL ')
+         FROM unnest(_parts) WITH ORDINALITY AS part),
+        _direction)
+    USING _queue.id, _status, _now, _after, (_request -> 'limit')::int, _queue.min_time, _of_group,
+          timestamptz 'epoch' + lasting_offset();
 END $$;
 
 -- Returns a page of tasks, each with its position, which `after` accepts. Returns NULL if `after` is invalid.

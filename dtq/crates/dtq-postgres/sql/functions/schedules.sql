@@ -24,6 +24,7 @@ DECLARE
         'in_code', _schedule.declared_until IS NOT NULL,
         'declared', is_declared(_schedule) AND NOT _schedule.is_suspended,
         'since', to_millis(_schedule.since), 'next', to_millis(_schedule.next_at), 'last', to_millis(_schedule.last_at),
+        'covered_until', _schedule.covered_until,
         'last_task', _schedule.last_task, 'enqueued', _schedule.enqueued, 'skipped', _schedule.skipped);
 BEGIN
     RETURN convert_to(format(E'%s\n%s\n', _state, _schedule.spec), 'UTF8') || _schedule.payload;
@@ -151,7 +152,8 @@ BEGIN
         WHEN 'add' THEN
             PERFORM store_schedule(_queue.id, _name, _spec, _payload);
             -- It may replace one that no worker declares any more, whose due runs and counts it must not inherit.
-            UPDATE schedules SET since = clock(), last_at = NULL, last_task = NULL, enqueued = 0, skipped = 0
+            UPDATE schedules
+            SET since = clock(), last_at = NULL, last_task = NULL, covered_until = NULL, enqueued = 0, skipped = 0
             WHERE queue = _queue.id AND name = _name;
         WHEN 'change' THEN
             PERFORM store_schedule(_queue.id, _name, _spec, _payload);
@@ -199,6 +201,15 @@ BEGIN
     END LOOP;
 END $$;
 
+-- Lets the next period of a schedule begin after that of a run that has succeeded.
+CREATE FUNCTION cover_period(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    _end text := split_part(_task.metadata ->> 'dtq.period', '/', 2);
+BEGIN
+    UPDATE schedules SET covered_until = _end, revision = nextval('numbers')
+    WHERE queue = _task.queue AND name = _task.schedule AND covered_until < _end;
+END $$;
+
 -- Returns true if a later run of the task's schedule replaces its retries. A requeued task and a started workflow keep
 -- theirs.
 CREATE FUNCTION yields_to_later_runs(_task tasks) RETURNS boolean IMMUTABLE
@@ -231,7 +242,7 @@ BEGIN
     RETURN (_capacity = 0) IS TRUE;
 END $$;
 
--- A `ScheduleRun`. Its instants are in milliseconds.
+-- A `ScheduleRun`, without its `tasks` and `covered_until`. Its instants are in milliseconds.
 CREATE TYPE schedule_run AS (
     name           text,
     revision       bigint,   -- the worker has computed the run from this revision of the schedule,
@@ -239,7 +250,7 @@ CREATE TYPE schedule_run AS (
     next           bigint,   -- the new `next_at`; NULL if there is no further run
     latest         bigint,   -- the time of the latest due run; NULL if none was due
     missed         bigint,   -- how many earlier runs get no task
-    count          int,      -- how many copies of `task` to enqueue; 0 if the worker has only computed `next`
+    count          int,      -- how many copies of `task` to enqueue, in a request without `tasks`
     task           call,
     skips_overlaps boolean,  -- no task is enqueued while the previous one is unfinished
     audit          jsonb     -- NULL unless the run was requested by hand
@@ -250,6 +261,9 @@ CREATE TYPE schedule_run AS (
 CREATE FUNCTION run_schedule(_queue queues, _request jsonb, _payload bytea) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     _run schedule_run := jsonb_populate_record(NULL::schedule_run, _request);
+    _calls call[] := ARRAY(SELECT own FROM jsonb_populate_recordset(NULL::call, _request -> 'tasks') AS own)
+                     || array_fill(_run.task, ARRAY[coalesce(_run.count, 0)]);
+    _call call;
     _schedule schedules := find_schedule(_queue.id, _run.name);
     _is_by_hand boolean := _run.audit IS NOT NULL;
     _has_changed boolean := (_schedule.revision, _schedule.next_at)
@@ -266,9 +280,9 @@ BEGIN
     END IF;
 
     _previous := lock_task(id_of(_schedule.last_task));
-    _previous_yields := (_run.task).schedule IS NOT NULL AND yields_to_later_runs(_previous);
+    _previous_yields := _calls[1].schedule IS NOT NULL AND yields_to_later_runs(_previous);
     _replaces_previous := _previous_yields AND _previous.status = 'retrying';
-    IF _run.count > 0 AND _previous.status <= 'running' AND NOT _replaces_previous AND NOT _is_by_hand THEN
+    IF cardinality(_calls) > 0 AND _previous.status <= 'running' AND NOT _replaces_previous AND NOT _is_by_hand THEN
         IF _run.skips_overlaps THEN
             _is_skipped := true;
         ELSIF _previous_yields AND _previous.status = 'queued' AND _previous.enqueued_at >= _schedule.since THEN
@@ -281,11 +295,11 @@ BEGIN
         _schedule.skipped := _schedule.skipped + 1;
     ELSE
         _schedule.last_at := coalesce(from_millis(_run.latest), _schedule.last_at);
-        IF _run.count > 0 THEN
-            _ids := insert_tasks(_queue, array_fill(_run.task, ARRAY[_run.count]),
-                                 array_fill(_payload, ARRAY[_run.count]));
-            _schedule.last_task := _ids[_run.count];
-        END IF;
+        _schedule.covered_until := coalesce(_request ->> 'covered_until', _schedule.covered_until);
+        FOREACH _call IN ARRAY _calls LOOP
+            _schedule.last_task := insert_task(_queue, _call, _payload) #>> '{}';
+            _ids := _ids || _schedule.last_task;
+        END LOOP;
     END IF;
     IF _replaces_previous THEN
         -- The new task continues the attempt numbers, so that the backoff keeps growing during an outage.
@@ -304,7 +318,7 @@ BEGIN
     END IF;
     UPDATE schedules
     SET next_at = _schedule.next_at, check_at = _schedule.check_at,
-        last_at = _schedule.last_at, last_task = _schedule.last_task,
+        last_at = _schedule.last_at, last_task = _schedule.last_task, covered_until = _schedule.covered_until,
         enqueued = enqueued + cardinality(_ids), skipped = _schedule.skipped + _run.missed
     WHERE queue = _queue.id AND name = _schedule.name;
     PERFORM note_work(_queue.id);

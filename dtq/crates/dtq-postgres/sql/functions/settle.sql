@@ -200,6 +200,8 @@ BEGIN
                    OR NOT concerns_others(has_key_or_order(idempotency_key, unique_key, ordering), is_step, is_shared))
               -- Other steps do not wait for it, and it is not a step that must be kept, see `is_kept_step`.
               AND NOT is_shared AND NOT (is_step AND requeues > 0)
+              -- It covers no period of a schedule.
+              AND schedule IS NULL
             FOR UPDATE SKIP LOCKED) AS locked
         WHERE own.outcome = 'succeeded' AND tasks.ctid = locked.ctid
         RETURNING ordinality, tasks.id, public_id, tasks.attempt, prunable_bytes, is_step,

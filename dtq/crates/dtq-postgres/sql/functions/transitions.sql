@@ -180,6 +180,15 @@ RETURN nullif(greatest(
 CREATE FUNCTION is_kept_step(_task tasks, _status status) RETURNS boolean IMMUTABLE
 RETURN _task.is_step AND CASE _status WHEN 'succeeded' THEN _task.requeues > 0 ELSE _task.workflow_started END;
 
+-- Is added to the `delete_at` of a dead letter that does not expire, because it holds its group or may owe a cleanup.
+-- That is more than 2,000 years.
+CREATE FUNCTION lasting_offset() RETURNS interval IMMUTABLE RETURN (1::bigint << 46) * interval '1 ms';
+
+-- Returns the `delete_at` of a dead letter without that offset. Dead letters are listed in this order.
+CREATE FUNCTION dead_letter_place(_delete_at timestamptz) RETURNS timestamptz STABLE
+RETURN CASE WHEN _delete_at >= timestamptz 'epoch' + lasting_offset() THEN _delete_at - lasting_offset()
+            ELSE _delete_at END;
+
 -- Gives a task its final status, and starts its retention. Then ends the steps that wait for it, enqueues its failure
 -- handler, and releases its order and its keys.
 CREATE FUNCTION finish(_task tasks, _status status) RETURNS status LANGUAGE plpgsql AS $$
@@ -191,10 +200,11 @@ BEGIN
     _task.failing_since := NULL;
     _task.delete_at := _task.finished_at + millis(_task.retention_ms);
     IF _status = 'dead_lettered' THEN
-        -- Dead letters are listed by `delete_at`, so each must have a later one than those before it.
-        SELECT delete_at INTO _latest_deletion FROM tasks
-        WHERE queue = _task.queue AND status = 'dead_lettered' AND delete_at IS NOT NULL
-        ORDER BY delete_at DESC LIMIT 1;
+        -- Each dead letter must have a later place than those before it, whether they expire or not.
+        SELECT max(dead_letter_place(delete_at)) INTO _latest_deletion
+        FROM unnest(ARRAY[timestamptz 'epoch' + lasting_offset(), 'infinity']) AS bound, LATERAL (
+            SELECT delete_at FROM tasks WHERE queue = _task.queue AND status = 'dead_lettered' AND delete_at < bound
+            ORDER BY delete_at DESC LIMIT 1) AS latest;
         _task.delete_at := greatest(_task.finished_at + dead_letter_retention(), _latest_deletion + interval '1 us');
     ELSIF is_kept_step(_task, _status) THEN
         -- From the end of its own retention on, workers check whether its workflow still needs it.
@@ -222,6 +232,13 @@ BEGIN
     END IF;
     IF _has_key THEN
         PERFORM release_keys(ARRAY[_task.id]);
+    END IF;
+    IF _status = 'succeeded' AND _task.schedule IS NOT NULL THEN
+        PERFORM cover_period(_task);
+    ELSIF _status = 'dead_lettered'
+          AND (_task.ordering = 'hold' OR may_owe_cleanups(_task, last_failure(_task.failures) ->> 'kind'))
+    THEN
+        UPDATE tasks SET delete_at = delete_at + lasting_offset() WHERE id = _task.id;
     END IF;
     RETURN _status;
 END $$;

@@ -3,6 +3,14 @@
 
 DROP FUNCTION IF EXISTS differing_calls;
 
+-- A dead letter that holds its group or owes a cleanup no longer expires. This is no step of its own, because only the
+-- new functions can tell it from the others. See `lasting_offset`.
+UPDATE tasks SET delete_at = delete_at + (1::bigint << 46) * interval '1 ms'
+WHERE _installed = 1 AND queue = ANY (ARRAY(SELECT id FROM queues)) AND status = 'dead_lettered'
+  AND delete_at IS NOT NULL AND discarded_at IS NULL
+  AND (EXISTS (SELECT FROM order_members WHERE task = tasks.id AND held_until IS NOT NULL)
+       OR workflow_started AND failures[cardinality(failures)] ->> 'kind' IN ('cleanup', 'unknown_task'));
+
 -- Format 1, whose programs the first step has shut out.
 IF _installed = 1 AND oldest_version() > 1 THEN
     ALTER TYPE action ADD ATTRIBUTE max_crashes bigint, ADD ATTRIBUTE ttl_ms bigint, ADD ATTRIBUTE retention_ms bigint,

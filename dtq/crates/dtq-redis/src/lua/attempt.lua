@@ -41,6 +41,7 @@ function attempt.finish(q, task, status, result)
   queue.event(q, status, task.id, task.attempt)
   workflows.task_ended(q, task, status, result)
   failing.remove(q, task)
+  if status == 'succeeded' and task.options.schedule then schedules.cover_period(q, task) end
   if order.applies(task.options) then order.finish(q, task, status, retention) end
 end
 
@@ -85,7 +86,7 @@ function attempt.fail(q, task)
     or is_abandoned
     or flags.has(task, flags.WANTS_DEAD_LETTER)
     or workflows.has_committed(q, task)
-    or workflows.may_owe_cleanups(task)
+    or tasks.may_owe_cleanups(task)
   local status = needs_dead_letter and 'dead_lettered' or 'failed'
   attempt.finish(q, task, status)
   if task.options.on_failure then on_failure(q, task, tasks.last_failure(task)) end

@@ -30,11 +30,19 @@ local function unlist(q, task)
   task.record.dead = nil
 end
 
+-- Lets the keys of a dead letter expire at the end of its retention, which has changed.
+function dead.set_expiry(q, task)
+  local left = math.max(0, finished.expiry(task) - q.now)
+  redis.call('PEXPIRE', q.root .. 'done:' .. task.id, queue.digits(left))
+  reports.finish(q, task, left)
+end
+
 -- Removes a dead letter from the list, and keeps its record.
 function dead.discard(q, task)
   unlist(q, task)
   task.record.discarded = q.now
   tasks.rewrite_finished(q, task)
+  dead.set_expiry(q, task)
 end
 
 -- Deletes a finished task with its keys, reports and record.

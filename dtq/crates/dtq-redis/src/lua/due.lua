@@ -43,7 +43,8 @@ local KINDS = { ['~'] = 'limit', ['!'] = 'hold_end' }
 -- limits/eligible.lua.
 function due.limit(name) return '~' .. (name or '') end
 
--- Returns the member for the expiry of a dead letter that holds an ordered group, see order.lua.
+-- Returns the member for the expiry of a dead letter that holds an ordered group. Only a worker of format 2
+-- writes such a dead letter.
 function due.hold_end(id) return '!' .. id end
 
 -- Returns the key of the tasks with a status.

@@ -31,6 +31,9 @@ local tasks = require('tasks')
 -- How many parked tasks a call buffers, so that they fit into one command.
 local MAX_BUFFERED = 1024
 
+-- The name under which a whole queue has its cooldown: `TaskLimit::WHOLE_QUEUE`.
+local WHOLE_QUEUE = '*'
+
 local limits = {}
 
 -- Returns whether the tasks with a name are parked as soon as they are ready.
@@ -131,11 +134,25 @@ function limits.revoke(q, task)
   if had_group_permit then eligible.invalidate(q, task.name, group) end
 end
 
+-- Returns the time from which the rate of the queue and its cooldown permit a start.
+function limits.queue_start_time(q)
+  local queue_rate = config.read(q).rate
+  if not queue_rate then return 0 end
+  return math.ceil(math.max(rate.next_start(q, rate.QUEUE, queue_rate), cooldowns.name_until(q, WHOLE_QUEUE)))
+end
+
+-- Returns how many tasks the rate of the queue and its cooldown let start now.
+function limits.available_by_rate(q)
+  local queue_rate = config.read(q).rate
+  if queue_rate and cooldowns.name_until(q, WHOLE_QUEUE) > q.now then return 0 end
+  return rate.available(q, rate.QUEUE, queue_rate)
+end
+
 -- Returns whether a pause, a cooldown or a concurrency limit of zero stops a task that is already claimed.
 function limits.is_stopped(q, task)
   local all = config.read(q)
   if all.paused or all.concurrency == 0 or config.concurrency_of(q, task.name) == 0 then return true end
-  if cooldowns.name_until(q, task.name) > q.now then return true end
+  if math.max(cooldowns.name_until(q, task.name), cooldowns.name_until(q, WHOLE_QUEUE)) > q.now then return true end
   local group = task.options.group
   if not group then return false end
   if cooldowns.group_until(q, task.name, group) > q.now then return true end
@@ -167,7 +184,7 @@ function limits.is_blocked(q, task)
     local _, running = ready.count(q, ready.task_streams(streams))
     if running >= all.concurrency then return true end
   end
-  if rate.available(q, rate.QUEUE, all.rate) == 0 then return true end
+  if limits.available_by_rate(q) == 0 then return true end
   return limits.start_time(q, task) > q.now
 end
 
@@ -179,12 +196,15 @@ function limits.started_out_of_turn(q, task)
   eligible.invalidate(q, task.name)
 end
 
--- Lets no task of the same lane start for `delay` ms.
+-- Lets no task of the same group start for `delay` ms, or none that shares its rate if the task has no group.
 function limits.start_cooldown(q, task, delay)
   local name = task.name
   local group = task.options.group
   eligible.invalidate(q, name)
-  if not group then return cooldowns.start_for_name(q, name, delay) end
+  if not group then
+    local shares_rate = config.read(q).rate and not config.rules(q, name).rate
+    return cooldowns.start_for_name(q, shares_rate and WHOLE_QUEUE or name, delay)
+  end
 
   local is_extended = cooldowns.start_for_group(q, name, group, delay)
   if is_extended then round_robin.rescore(q, name, group) end
@@ -207,8 +227,8 @@ end
 
 -- Lets a worker claim again when the rate of the queue permits the next start.
 function limits.await_queue_rate(q)
-  local time = rate.next_start(q, rate.QUEUE, config.read(q).rate)
-  if time > q.now then due.set(q, due.limit(), math.ceil(time)) end
+  local time = limits.queue_start_time(q)
+  if time > q.now then due.set(q, due.limit(), time) end
 end
 
 -- Continues what a change of limits has begun: a backfill of permits, and the rescoring of groups.

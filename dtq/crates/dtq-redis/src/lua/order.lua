@@ -2,14 +2,13 @@
 -- are `waiting` and have no entry, so no retry, release or reclaim can change the order.
 --
 -- The `ordered` option says what follows a dead letter. With `release`, the next task starts. With `hold`, the dead
--- letter stays first and *holds* the group, until it is requeued or discarded, or until its retention ends (see
--- `due.hold_end`).
+-- letter stays first and *holds* the group, until it is requeued, discarded or purged.
 --
 --   order:<name> <group>   sorted set: the ids of the group's unfinished tasks and of the dead letter that holds it, by
 --                          position
 --   order:<name>/<key>     sorted set: the unfinished tasks with a unique key that merges calls, see merging.lua
 --   held_groups            sorted set: the dead letters that hold a group, by the time of their failure
---   holds                  hash, by id: the `name` and `group` of each, because its record expires
+--   holds                  hash, by id: the `name` and `group` of each, so that a listing reads no record
 --
 -- A task is *lost* if it has ended without leaving its group, because its record was damaged or its entry was deleted.
 
@@ -112,7 +111,6 @@ local function start_hold(q, id, name, options)
   local hold = { name = name, group = options.group }
   redis.call('HSET', q.root .. 'holds', id, cjson.encode(hold))
   redis.call('ZADD', q.root .. 'held_groups', q.now, id)
-  due.set(q, due.hold_end(id), q.now + tasks.DEAD_LETTER_RETENTION)
 end
 
 -- Returns whether a task waits only for tasks that have ended without leaving its group.

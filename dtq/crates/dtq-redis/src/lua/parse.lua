@@ -212,7 +212,7 @@ end
 
 local SCHEDULE = {
   revision = MILLIS, since = MILLIS, next = MILLIS, last = MILLIS, runs = MILLIS, skipped = MILLIS,
-  declared_until = MILLIS, paused = FLAG, undeclared = FLAG, last_task = is_id,
+  declared_until = MILLIS, paused = FLAG, undeclared = FLAG, last_task = is_id, covered = TEXT,
 }
 
 -- Returns the state of a schedule, and its definition.

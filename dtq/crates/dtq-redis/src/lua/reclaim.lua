@@ -3,6 +3,7 @@
 --   sweep           when a claim checks for lost attempts next
 --   expiry          when the earliest overdue lease expires, see leases.lua
 --   cleanup         when a claim removes old dead letters and the names of old workers next
+--   dead_checked    the entry of `dead` up to which only dead letters are left that do not expire
 --   order_checked   how many waiting tasks `check_some_waiting` has checked in its current pass
 
 local attempt = require('attempt')
@@ -15,7 +16,6 @@ local order = require('order')
 local queue = require('queue')
 local ready = require('ready')
 local tasks = require('tasks')
-local trim_before = require('trim_before')
 local workflows = require('workflows')
 
 -- How many waiting tasks one cleanup checks, and the time to live of `order_checked` in ms.
@@ -124,18 +124,32 @@ local function remove_old_consumers(stream, own_name)
   end
 end
 
+-- Removes a batch of expired dead letters from their lists. Returns whether more may be left.
+local function unlist_expired(q)
+  local checked = redis.call('GET', q.root .. 'dead_checked')
+  local newest = queue.digits(math.max(0, q.now - tasks.DEAD_LETTER_RETENTION))
+  local entries = redis.call('XRANGE', q.root .. 'dead', checked and '(' .. checked or '-', newest, 'COUNT', queue.BATCH)
+  for _, entry in ipairs(entries) do
+    if tasks.is_lasting(q, entry[2][2]) then
+      redis.call('SET', q.root .. 'dead_checked', entry[1])
+    else
+      redis.call('XDEL', q.root .. 'dead', entry[1])
+      redis.call('XDEL', q.root .. 'unfinished_sagas', entry[1])
+    end
+  end
+  return #entries == queue.BATCH
+end
+
 -- Removes old dead letters, index entries and consumers, repairs stuck tasks, and sets the time of the next cleanup.
 local function clean_up(q, priorities, own_name)
-  for _, dead_letters in ipairs({ 'dead', 'unfinished_sagas' }) do
-    trim_before(q.root .. dead_letters, (q.now - tasks.DEAD_LETTER_RETENTION) .. '-0')
-  end
+  local has_more_dead = unlist_expired(q)
   check_some_waiting(q)
   due.refresh(q)
   failing.remove_lost(q)
   local _, has_more = finished.remove_expired(q)
   for priority in ready.each(priorities) do remove_old_consumers(ready.key(q, priority), own_name) end
 
-  local pause = has_more and 0 or reclaim.CLEANUP_INTERVAL
+  local pause = (has_more or has_more_dead) and 0 or reclaim.CLEANUP_INTERVAL
   redis.call('SET', q.root .. 'cleanup', q.now + pause)
 end
 

@@ -153,7 +153,7 @@ function reports.finish(q, task, retention)
   if retention == 0 then
     each(q, task, 'DEL')
   else
-    each(q, task, 'PEXPIRE', retention)
+    each(q, task, 'PEXPIRE', queue.digits(retention))
   end
 end
 

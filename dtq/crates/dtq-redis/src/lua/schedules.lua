@@ -1,11 +1,12 @@
 -- schedules.lua: recurring tasks. Workers compute the next run, because Lua has no time zones.
 --
 --   schedules   hash, by name: a JSON object, a line break, and the definition, which only clients parse
---                 revision    changes with the definition, and with each pause
+--                 revision    changes with the definition, and with each pause and each successful run
 --                 origin      `code` (declared by workers) or `client`
 --                 paused      whether it is paused
 --                 since       if `next` is absent, it is the first run after this time
 --                 next, last  times of the next run (absent: to be computed) and of the latest one
+--                 covered     where the next period begins, in RFC 3339
 --                 last_task   id of the latest task
 --                 runs, skipped
 --               only for `code`:
@@ -50,7 +51,7 @@ function schedules.describe(q, name, schedule)
   local state = {
     name = name, revision = schedule.revision, paused = schedule.paused, in_code = schedule.origin == 'code',
     declared = not schedule.undeclared and schedules.is_declared(q, schedule),
-    since = schedule.since, next = schedule.next, last = schedule.last,
+    since = schedule.since, next = schedule.next, last = schedule.last, covered_until = schedule.covered,
     last_task = queue.full_id(q, schedule.last_task),
     enqueued = schedule.runs, skipped = schedule.skipped,
   }
@@ -78,6 +79,16 @@ end
 -- Returns whether a schedule already has this definition.
 function schedules.is_defined_as(schedule, definition)
   return signature(schedule.definition) == signature(definition)
+end
+
+-- Lets the next period of a schedule begin after that of a run that has succeeded.
+function schedules.cover_period(q, task)
+  local period_end = string.match((task.options.meta or {})['dtq.period'] or '', '/(.+)$')
+  local schedule = period_end and schedules.read(q, task.options.schedule)
+  if not schedule or not schedule.covered or schedule.covered >= period_end then return end
+  schedule.covered = period_end
+  schedule.revision = schedule.revision + 1
+  schedules.write(q, task.options.schedule, schedule)
 end
 
 -- Returns whether a later run of a task's schedule supersedes its retries.

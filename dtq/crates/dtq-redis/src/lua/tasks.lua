@@ -47,7 +47,7 @@
 --   ttl_from                               when `ttl` began, if at a merged call or at the insert into an outbox
 --   requeued                               `[times, attempts before, time]`
 --   group                                  see limits.lua
---   schedule                               the schedule whose later runs supersede its retries
+--   schedule                               the schedule whose later runs supersede its retries and cover its period
 --   ordered                                see order.lua
 --   on_failure                             see on_failure.lua
 --   meta                                   the metadata: an object of strings
@@ -433,9 +433,26 @@ function tasks.is_kept_step(task, status)
   return tasks.is_started_workflow(task)
 end
 
+-- The retention of a dead letter that does not expire, in ms: more than 2,000 years.
+local LASTING = 2 ^ 46
+
+-- Returns whether a task is a workflow that may not have finished its cleanups, judging by its latest failure.
+function tasks.may_owe_cleanups(task)
+  local kind = tasks.is_started_workflow(task) and tasks.last_failure(task)
+  return kind == 'cleanup' or kind == 'unknown_task'
+end
+
+-- Returns whether the dead letter with this id does not expire. It does not read the record.
+function tasks.is_lasting(q, id)
+  return redis.call('PTTL', q.root .. 'done:' .. (id or '')) > LASTING / 2
+end
+
 -- Returns for how many ms the record of a task is kept after it has ended with a status.
 function tasks.retention(task, status)
-  if status == 'dead_lettered' then return tasks.DEAD_LETTER_RETENTION end
+  if status == 'dead_lettered' then
+    local is_needed = task.options.ordered == 'hold' or tasks.may_owe_cleanups(task)
+    return is_needed and not task.record.discarded and LASTING or tasks.DEAD_LETTER_RETENTION
+  end
   local own = task.options.retention or tasks.RETENTION
   if tasks.is_kept_step(task, status) then return math.max(own, tasks.DEAD_LETTER_RETENTION) end
   return own

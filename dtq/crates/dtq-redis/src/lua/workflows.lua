@@ -203,12 +203,6 @@ function workflows.value_of(task, status, result)
   return cjson.encode(message or '')
 end
 
--- Returns whether a task is a workflow that may not have finished its cleanups, judging by its latest failure.
-function workflows.may_owe_cleanups(task)
-  local kind = tasks.is_started_workflow(task) and tasks.last_failure(task)
-  return kind == 'cleanup' or kind == 'unknown_task'
-end
-
 -- Returns `StepEnd::stage` for a task of the queue `q` that has ended.
 function workflows.failure_stage(q, task, status)
   if status == 'succeeded' then return nil end
@@ -216,7 +210,7 @@ function workflows.failure_stage(q, task, status)
   if not workflows.has_started(task) then return 'never_started' end
   if task.options.workflow or tasks.is_started_workflow(task) then
     local was_forced = redis.call('HEXISTS', workflows.counters_key(q, task.id), 'forced') == 1
-    if was_forced or workflows.may_owe_cleanups(task) then return 'in_doubt' end
+    if was_forced or tasks.may_owe_cleanups(task) then return 'in_doubt' end
     return nil
   end
   if status == 'expired' then return 'in_doubt' end

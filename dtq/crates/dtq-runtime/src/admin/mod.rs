@@ -2,6 +2,7 @@
 
 pub mod bulk;
 mod by_id;
+mod counting;
 mod dry_run;
 mod edited_arguments;
 pub mod enqueue_by_name;

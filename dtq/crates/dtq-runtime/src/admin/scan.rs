@@ -264,11 +264,14 @@ impl<'a> Scan<'a> {
     }
 
     pub(super) async fn count(mut self) -> Result<u64, StoreError> {
-        let mut count = 0;
+        // In the order of a task's life, so that one whose status changes is found under the new one.
+        let stage = |status: Status| (status.is_terminal(), status == Status::Running, status == Status::Queued);
+        self.remaining.make_contiguous().sort_by_key(|(status, _)| stage(*status));
+        let (mut count, mut seen) = (0, HashSet::new());
         while let Some(found) = self.next(MAX_SCAN).await? {
-            count += found.len() as u64;
+            count += found.into_iter().filter(|task| task.status.is_terminal() || seen.insert(task.id.clone())).count();
         }
-        Ok(count)
+        Ok(count as u64)
     }
 }
 

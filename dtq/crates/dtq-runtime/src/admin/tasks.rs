@@ -229,7 +229,9 @@ impl Tasks {
     /// # Errors
     /// Returns [`StoreError::Name`] if the queue name is invalid, or another [`StoreError`] if the store fails.
     pub async fn count(&self) -> Result<u64, StoreError> {
-        self.start_scan().await?.count().await
+        let queues = if self.filter.queue.is_empty() { self.client.queues().await? } else { self.filter.queue.clone() };
+        let pass = || async { self.start_scan().await?.count().await };
+        super::counting::confirmed(&**self.client.store(), &queues, pass).await
     }
 
     /// Starts a scan that fails if a queue is unavailable.

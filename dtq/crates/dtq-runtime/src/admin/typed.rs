@@ -121,7 +121,8 @@ impl<T: Task> TaskList<T> {
     /// See [`TaskList::page`].
     pub async fn count(&self) -> Result<u64, StoreError> {
         let (client, queue) = self.place.resolve()?;
-        client.store().count(&queue, &self.search).await
+        let pass = || client.store().count(&queue, &self.search);
+        super::counting::confirmed(&**client.store(), std::slice::from_ref(&queue), pass).await
     }
 
     /// Cancels the unfinished tasks. See [`Tasks::cancel`].

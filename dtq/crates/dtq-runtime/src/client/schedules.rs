@@ -1,23 +1,20 @@
-//! Management of schedules at run time: add, change, set, pause, resume, remove, run now, list.
+//! Management of schedules at run time: add, change, set, pause, resume, remove, list.
 
 use std::fmt;
 
 use dtq_core::schedule::{Recurrence, RecurrenceError};
-use dtq_core::store::{
-    RunOutcome, ScheduleAction, ScheduleOutcome, ScheduleQuery, ScheduleRequest, ScheduleRun, StoreError,
-};
+use dtq_core::store::{ScheduleAction, ScheduleOutcome, ScheduleQuery, ScheduleRequest, StoreError};
 use dtq_core::types::{
     Delay, MissedRunPolicy, NameError, NewTask, OverlapPolicy, Schedule, ScheduleId, ScheduleSpec, Timestamp,
     stored_secrets,
 };
 
-use super::current_options::{self, CurrentOptions};
-use super::{Call, Client, EnqueueError, Handle};
+use super::{Call, Client, EnqueueError, current_options};
 use crate::secret::{KEY_RING, KeyRing};
 use crate::task::definition::Task;
 
 /// The maximum number of attempts to run or set a schedule, when other changes interfere.
-const MAX_TRIES: usize = 10;
+pub(super) const MAX_TRIES: usize = 10;
 
 /// The error returned when a schedule cannot be created, changed or run.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -47,6 +44,15 @@ pub enum ScheduleError {
     /// The schedule changed during each attempt to run or set it.
     #[error("schedule {0} kept changing during the call: try again")]
     Busy(ScheduleId),
+    /// The range of a backfill has no past run, or too many.
+    #[error("schedule {id}: a backfill needs 1 to {} past runs, and this range has {}", Schedules::MAX_BACKFILL, if *.is_empty { "none: widen it" } else { "more: split it" })]
+    #[non_exhaustive]
+    Range {
+        /// The schedule.
+        id: ScheduleId,
+        /// True if there is no run in the range.
+        is_empty: bool,
+    },
     /// The store failed. The action may have been applied; it is safe to repeat.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -56,7 +62,7 @@ pub enum ScheduleError {
 ///
 /// ```no_run
 /// use dtq::prelude::*;
-/// use dtq::types::schedule::{MissedRunPolicy, OverlapPolicy};
+/// use dtq::types::schedule::MissedRunPolicy;
 /// use dtq::{NewSchedule, Recurrence};
 ///
 /// #[dtq::task]
@@ -64,9 +70,7 @@ pub enum ScheduleError {
 ///
 /// # async fn example(client: &Client) -> Result<(), Box<dyn std::error::Error>> {
 /// let nightly = Recurrence::cron("30 2 * * *", "Europe/Berlin")?;
-/// let schedule = NewSchedule::new("report-17", nightly, &report::enqueue(17))?
-///     .overlap(OverlapPolicy::Skip)
-///     .missed(MissedRunPolicy::Skip);
+/// let schedule = NewSchedule::new("report-17", nightly, &report::enqueue(17))?.missed(MissedRunPolicy::Skip);
 /// let id = client.schedules().add(schedule).await?;
 /// client.schedules().reason("the rates are wrong").pause(&id).await?;
 /// # Ok(()) }
@@ -118,7 +122,7 @@ impl NewSchedule {
         }
         for (option, is_given) in [("unique", task.unique.is_some()), ("idempotency_key", task.idempotency.is_some())] {
             if is_given {
-                let rule = "scheduled tasks cannot have keys; use OverlapPolicy::Skip to prevent overlapping runs";
+                let rule = "a scheduled task needs no key, because its runs do not overlap: remove it";
                 return Err(EnqueueError::Invalid { task: task.task, option, rule }.into());
             }
         }
@@ -152,8 +156,8 @@ impl NewSchedule {
         self
     }
 
-    /// Sets what happens if a run is due while the previous task is unfinished. By default a new task is enqueued
-    /// anyway.
+    /// Sets what happens if a run is due while the previous task is unfinished. By default the run is
+    /// skipped.
     #[must_use]
     pub fn overlap(mut self, overlap: OverlapPolicy) -> Self {
         self.spec.overlap = overlap;
@@ -229,9 +233,9 @@ impl fmt::Display for ScheduleInfo {
 /// their code can change or remove them. [`NewSchedule`] has an example.
 #[derive(Debug, Clone)]
 pub struct Schedules {
-    client: Client,
+    pub(super) client: Client,
     /// The reason in the audit log.
-    reason: String,
+    pub(super) reason: String,
 }
 
 impl Client {
@@ -302,11 +306,6 @@ impl Schedules {
     }
 
     fn check(&self, spec: &ScheduleSpec) -> Result<(), EnqueueError> {
-        if spec.missed == MissedRunPolicy::All && spec.overlap == OverlapPolicy::Skip {
-            let rule = "it skips runs, but `missed` says that every run counts: to run them one at a time, allow \
-                        overlaps and give the task `concurrency = 1`";
-            return Err(EnqueueError::Invalid { task: spec.task.clone(), option: "overlap", rule });
-        }
         if spec.policy.workflow && spec.missed != MissedRunPolicy::All && spec.overlap != OverlapPolicy::Skip {
             let rule = "the runs of a workflow would pile up while a step fails: write `.overlap(OverlapPolicy::Skip)` \
                         or `--overlap skip`, or set `missed` to all if every run counts";
@@ -325,7 +324,8 @@ impl Schedules {
         self.act(id, ScheduleAction::Pause).await
     }
 
-    /// Resumes a paused schedule. Runs that were due during the pause are skipped.
+    /// Resumes a paused schedule. The next run covers the pause. With [`MissedRunPolicy::All`], each run that was
+    /// due meanwhile starts.
     ///
     /// # Errors
     /// Returns [`ScheduleError::NotFound`] if there is no such schedule, or [`ScheduleError::Store`] if the store
@@ -341,44 +341,6 @@ impl Schedules {
     /// declares it, or [`ScheduleError::Store`] if the store fails.
     pub async fn remove(&self, id: &ScheduleId) -> Result<(), ScheduleError> {
         self.act(id, ScheduleAction::Remove).await
-    }
-
-    /// Enqueues the schedule's task now, even if the schedule is paused or its last task is unfinished. The next run
-    /// does not change.
-    ///
-    /// # Errors
-    /// Returns [`ScheduleError::NotFound`] if there is no such schedule, [`ScheduleError::Busy`] if concurrent changes
-    /// keep interfering, or [`ScheduleError::Store`] if the store fails.
-    pub async fn run_now(&self, id: &ScheduleId) -> Result<Handle<serde_json::Value>, ScheduleError> {
-        for _ in 0..MAX_TRIES {
-            let info = self.get(id).await?.ok_or_else(|| ScheduleError::NotFound(id.clone()))?;
-            let mut schedule = info.schedule;
-            if let Some(current) = CurrentOptions::stored(&**self.client.store(), &schedule.spec.task).await? {
-                current.apply_to(&mut schedule.spec);
-            }
-            // An upper bound on the time until the next run. It counts from the last run, so that no clock is needed.
-            // It only determines how long the finished task is kept.
-            let until_next_run =
-                info.next.unwrap_or(Timestamp::MAX).since(schedule.last_run_at.unwrap_or(schedule.since));
-            let run = ScheduleRun {
-                id: id.clone(),
-                revision: schedule.revision,
-                from: schedule.next_run_at,
-                next: None,
-                latest: None,
-                missed: 0,
-                tasks: vec![schedule.spec.task_before(until_next_run)],
-                overlap: schedule.spec.overlap,
-                requested_by: Some(self.client.actor(&*self.reason)),
-            };
-            if let Some(RunOutcome::Applied(mut tasks)) =
-                self.client.store().run_schedules(id.queue(), vec![run]).await?.pop()
-                && let Some(id) = tasks.pop()
-            {
-                return Ok(Handle::created(self.client.clone(), id));
-            }
-        }
-        Err(ScheduleError::Busy(id.clone()))
     }
 
     /// Returns all schedules, ordered by queue and name. For many, see

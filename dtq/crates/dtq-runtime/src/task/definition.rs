@@ -280,7 +280,7 @@ impl TaskDef {
             tz: "UTC",
             every: None,
             missed: MissedRunPolicy::Once,
-            overlap: OverlapPolicy::Allow,
+            overlap: OverlapPolicy::Skip,
             inline: false,
             blocking: false,
             workflow: false,

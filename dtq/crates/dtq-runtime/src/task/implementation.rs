@@ -121,8 +121,8 @@ pub const fn implementation_conflict(def: &TaskDef, arguments: usize, each: Opti
         )
     } else if def.workflow && is_scheduled && !handles_overlap {
         Some(
-            "the runs of a workflow would pile up while a step fails: declare it with `overlap = \"skip\"`, or with \
-             `missed = \"all\"` if every run counts",
+            "the runs of a workflow would pile up while a step fails: remove `overlap = \"allow\"` from its \
+             declaration",
         )
     } else {
         None

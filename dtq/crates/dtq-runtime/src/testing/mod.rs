@@ -55,6 +55,7 @@ use std::time::Duration;
 
 use dtq_core::internal::clock::{Clock, ManualClock};
 use dtq_core::internal::lock;
+use dtq_core::internal::times::TimeBound;
 use dtq_core::store::{Store, StoreError};
 use dtq_core::types::Timestamp;
 use dtq_core::types::task_error::TaskError;
@@ -302,6 +303,22 @@ impl TestApp {
     /// Returns the time of the test's clock.
     pub fn now(&self) -> Timestamp {
         self.clock.now()
+    }
+
+    /// Sets the clock to a date or a time, such as `"2027-03-01"` or `"2027-03-01T08:30:00+01:00"`. Call this first.
+    /// Otherwise the clock starts at the current time.
+    ///
+    /// # Panics
+    /// Panics if `time` is neither, or if the schedules have been started.
+    #[track_caller]
+    #[allow(clippy::panic, reason = "a test fails by panicking")]
+    pub fn start_at(&self, time: &str) -> &Self {
+        assert!(!self.schedules.are_started(), "call `start_at` before `start_schedules`");
+        let Ok(TimeBound::At(time)) = time.parse() else {
+            panic!("{time:?} is no date or time: write \"2027-03-01\" or \"2027-03-01T08:30:00Z\"")
+        };
+        self.clock.set(time);
+        self
     }
 
     /// Advances the clock of the store, which affects delays, backoff, rates, times to live, retention and leases. It

@@ -9,10 +9,13 @@ use tokio::time::Instant;
 
 use dtq_core::internal::simulation::in_process;
 use dtq_core::internal::{boxed, lock, sorted_distinct};
+use dtq_core::store::DueSchedule;
 use dtq_core::store::{
     BATCH, Claim, ClaimKind, ManifestPart, QueueManifest, Result, ScheduleQuery, SettleOutcome, Settlement, Store,
 };
-use dtq_core::types::{Delivery, QueueName, ScheduleSpec, Timestamp, WorkerId};
+use dtq_core::types::{
+    Delivery, MissedRunPolicy, OverlapPolicy, Period, QueueName, ScheduleSpec, Status, Timestamp, WorkerId,
+};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -208,10 +211,20 @@ pub(crate) async fn run_due_schedules(store: &dyn Store, schedules: &[ScheduleSp
     for queue in queues {
         for _ in 0..MAX_ROUNDS {
             // A claim of zero tasks still returns the due schedules.
-            let claimed = store.claim(Claim::new(queue.clone(), worker.clone(), 0, config.lease)).await?;
+            let mut claimed = store.claim(Claim::new(queue.clone(), worker.clone(), 0, config.lease)).await?;
             if claimed.due_schedules.is_empty() {
                 next_due = [next_due, claimed.next_due].into_iter().flatten().min();
                 break;
+            }
+            // The clock of a test can pass many runs before the next drain. A worker would have done each in time.
+            for DueSchedule { schedule, .. } in &mut claimed.due_schedules {
+                if let Some(last) =
+                    schedule.last_task_id.as_ref().filter(|_| schedule.spec.missed != MissedRunPolicy::All)
+                    && let Some(last) = store.get(last).await?.filter(|last| last.status == Status::Queued)
+                {
+                    schedule.spec.overlap = OverlapPolicy::Allow;
+                    schedule.covered_until = Period::of(&last.metadata).map(|period| period.end);
+                }
             }
             schedule_runs::start(store, None, &claimed.due_schedules, &state).await;
         }

@@ -1,11 +1,12 @@
 //! Cooldowns. When a task reports that a service has rate-limited it, no task of its lane starts for a while.
 //!
 //! The columns `cooldown_until` and `cooldown_ms` have the end and the length of a cooldown: in `limits` for a task
-//! name, and in `group_cooldowns` for a group.
+//! name or the whole queue, and in `group_cooldowns` for a group.
 
 use std::time::Duration;
 
 use dtq_core::store::BATCH;
+use dtq_core::types::TaskLimit;
 use rusqlite::params;
 
 use super::parked::Lane;
@@ -15,12 +16,15 @@ use crate::task_format::{Head, millis, sql_int};
 use crate::transaction::QueueTxn;
 
 impl QueueTxn<'_> {
-    /// Lets no task of the same group start for `delay`, or no task of the same name if the task has no group. The
+    /// Lets no task of the same group start for `delay`, or none that shares its rate if the task has no group. The
     /// latest end of several cooldowns applies.
     pub(crate) fn start_cooldown(&mut self, head: &Head, delay: Duration) -> JobResult<()> {
         let Lane { name, group, .. } = self.lane_of(head)?;
-        let Some(group) = group else { return self.start_name_cooldown(&name, delay) };
         let rules = self.rules(&name)?;
+        let Some(group) = group else {
+            let shares_rate = self.queue.rate.is_some() && rules.rate.is_none();
+            return self.start_name_cooldown(if shares_rate { TaskLimit::WHOLE_QUEUE } else { &name }, delay);
+        };
         let state = self.group_state(&rules, &group)?;
         let until = self.now.plus(delay);
         if until <= state.cooldown_until {

@@ -7,7 +7,7 @@
 
 use std::collections::HashMap;
 
-use dtq_core::types::{GroupLimits, Priority, RateUsage, Timestamp, WorkerId};
+use dtq_core::types::{GroupLimits, Priority, RateUsage, TaskLimit, Timestamp, WorkerId};
 
 use super::config::{Rules, priorities};
 use super::lane;
@@ -405,13 +405,14 @@ impl TaskLimits {
     }
 }
 
-/// Returns true if the name or the group of a task is in a cooldown, paused or limited to zero.
+/// Returns true if the queue, the name or the group of a task is in a cooldown, paused or limited to zero.
 pub(crate) fn is_stopped(conn: &Connection, now: Timestamp, head: &Head) -> JobResult<bool> {
     let sql = "SELECT queue, name, grp, (SELECT group_limits FROM queues WHERE id = queue) FROM tasks WHERE seq = ?1";
     let (queue, name, group, shared): (i64, String, Option<String>, _) =
         conn.query_one(sql, [head.seq], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?, groups_at(row, 3)?)))?;
     let rules = Rules::load(conn, queue, &name, shared)?;
-    if rules.concurrency == Some(0) || rules.cooldown_until > now {
+    let of_queue = Rules::load(conn, queue, TaskLimit::WHOLE_QUEUE, None)?.cooldown_until;
+    if rules.concurrency == Some(0) || rules.cooldown_until.max(of_queue) > now {
         return Ok(true);
     }
     let Some(group) = group else { return Ok(false) };
@@ -422,7 +423,7 @@ pub(crate) fn is_stopped(conn: &Connection, now: Timestamp, head: &Head) -> JobR
 impl QueueTxn<'_> {
     /// Returns true if a ready task waits for a limit, a cooldown or a pause instead of a worker.
     pub(crate) fn is_throttled(&self, head: &Head) -> JobResult<bool> {
-        if self.queue.free_permits() == Some(0) || self.available_by_rate() == Some(0) {
+        if self.queue.free_permits() == Some(0) || self.available_by_rate()? == Some(0) {
             return Ok(true);
         }
         let sql = concat!("SELECT ", head_and_body!(), " FROM tasks WHERE seq = ?1");

@@ -3,13 +3,15 @@
 //! [`Rate`] has the arithmetic. The [`RateUsage`] of a limit is in the columns `tat`, `rate_used_at` and
 //! `rate_interval` of `queue_states`, `limits` and `group_rates`.
 
-use dtq_core::types::{Rate, RateUsage, Timestamp};
+use dtq_core::types::{Rate, RateUsage, TaskLimit, Timestamp};
 use rusqlite::params;
 
 use super::config::Rules;
+use crate::database::connection::Connection;
 use crate::database::row::Row;
 use crate::errors::JobResult;
 use crate::transaction::QueueTxn;
+use crate::transaction::queue_row::Queue;
 
 /// Reads the columns `tat, rate_used_at, rate_interval`, which begin at `first`. They are null for a group without
 /// starts.
@@ -22,18 +24,25 @@ pub(crate) fn usage_at(row: &Row<'_>, first: usize) -> JobResult<RateUsage> {
     })
 }
 
-impl QueueTxn<'_> {
-    /// Returns how many tasks the rate of the queue lets start now; `None` if the queue has no rate.
-    pub(crate) fn available_by_rate(&self) -> Option<u64> {
-        self.queue.rate.map(|rate| rate.permitted(self.queue.state.rate_usage, self.now))
+impl Queue {
+    /// Returns when the rate of the queue and its cooldown permit the next start; `None` if that is now.
+    pub(crate) fn next_start_by_rate(&self, conn: &Connection, now: Timestamp) -> JobResult<Option<Timestamp>> {
+        let Some(rate) = self.rate else { return Ok(None) };
+        let mut start = rate.next_start(self.state.rate_usage, now);
+        if self.state.by_name {
+            start = start.max(Rules::load(conn, self.id, TaskLimit::WHOLE_QUEUE, None)?.cooldown_until);
+        }
+        Ok(Some(start).filter(|start| *start > now))
     }
+}
 
-    /// Returns when the rate of the queue permits the next start; `None` if that is now.
-    pub(crate) fn next_start_by_rate(&self) -> Option<Timestamp> {
-        self.queue
-            .rate
-            .map(|rate| rate.next_start(self.queue.state.rate_usage, self.now))
-            .filter(|time| *time > self.now)
+impl QueueTxn<'_> {
+    /// Returns how many tasks the rate of the queue and its cooldown let start now; `None` if the queue has no rate.
+    pub(crate) fn available_by_rate(&self) -> JobResult<Option<u64>> {
+        if self.queue.next_start_by_rate(self.conn, self.now)?.is_some() {
+            return Ok(Some(0));
+        }
+        Ok(self.queue.rate.map(|rate| rate.permitted(self.queue.state.rate_usage, self.now)))
     }
 
     /// Counts tasks that start towards the rate of the queue.

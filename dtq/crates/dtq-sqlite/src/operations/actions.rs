@@ -332,7 +332,7 @@ pub(super) fn purge(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<()> {
 
 fn discard(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<()> {
     uncount_dead_letter(txn, head);
-    let sql = "UPDATE tasks SET status = ?2, discarded_at = ?3 WHERE seq = ?1";
-    txn.conn.execute(sql, params![head.seq, DISCARDED, txn.now.as_millis()])?;
+    let sql = "UPDATE tasks SET status = ?2, discarded_at = ?3, key = ?4 WHERE seq = ?1";
+    txn.conn.execute(sql, params![head.seq, DISCARDED, txn.now.as_millis(), head.place()])?;
     if head.flags.is_ordered() { txn.leave_order(head.seq) } else { Ok(()) }
 }

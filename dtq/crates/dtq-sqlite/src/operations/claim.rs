@@ -53,7 +53,6 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> JobResult<ClaimReply> {
         expire_ready(&mut queue_txn)?;
         queue_txn = wake_workflows(txn, claim)?;
     }
-    queue_txn.end_expired_holds()?;
     if needs_upkeep {
         promote(&mut queue_txn)?;
     }
@@ -137,7 +136,7 @@ fn needs_upkeep(txn: &QueueTxn<'_>) -> JobResult<bool> {
 fn start_tasks(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>, may_have_suspects: bool) -> JobResult<bool> {
     let had_more = claimed.more;
     let redelivered = claimed.deliveries.len();
-    let is_capped = claimed.limit_to(txn.queue.free_permits().into_iter().chain(txn.available_by_rate()).min());
+    let is_capped = claimed.limit_to(txn.queue.free_permits().into_iter().chain(txn.available_by_rate()?).min());
 
     let has_suspects = may_have_suspects && suspects::run(txn, claimed)?;
     selection::run(txn, claimed)?;
@@ -148,7 +147,7 @@ fn start_tasks(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>, may_have_su
         // A limit of the queue is reached. The end of a running task notifies a worker, so the caller need not claim
         // again before the rate permits the next start.
         if claimed.more || has_suspects {
-            claimed.record_next_start(txn.next_start_by_rate());
+            claimed.record_next_start(txn.queue.next_start_by_rate(txn.conn, txn.now)?);
         }
         claimed.more = had_more;
     }

@@ -62,7 +62,8 @@ pub(super) fn list(view: &View<'_>, query: &TaskQuery) -> JobResult<ListedTasks>
     };
     // The key of a finished task is the end of its retention. Expired rows must not use up the scan.
     let now = view.now.as_millis();
-    if query.status.is_terminal() && !newest_first && last.key <= now {
+    let is_dead = query.status == Status::DeadLettered;
+    if query.status.is_terminal() && !is_dead && !newest_first && last.key <= now {
         last = Cursor { key: now, seq: i64::MAX };
     }
 
@@ -74,7 +75,8 @@ pub(super) fn list(view: &View<'_>, query: &TaskQuery) -> JobResult<ListedTasks>
         last.key,
         last.seq,
         sql_int(query.max_scan + 1),
-        group
+        group,
+        if is_dead { now } else { i64::MIN },
     ];
     let rows: Vec<i64> =
         view.conn.query_all(&statement(query, newest_first, group.is_some()), params, |row| row.get(0))?;
@@ -121,10 +123,11 @@ fn read_task(view: &View<'_>, query: &TaskQuery, seq: i64) -> JobResult<(TaskSum
 /// The key of a running task changes with each renewal. Running tasks are therefore sorted by the order in which they
 /// were enqueued; there are no more of them than the workers have slots.
 ///
-/// Parked tasks are in another part of the index than other ready tasks. The query reads each part only as far as the
-/// page needs.
+/// Parked tasks are in another part of the index than other ready tasks, and so are dead letters that do not expire.
+/// The query reads each part only as far as the page needs.
 ///
-/// Parameters: `?1` the queue, `?2` the status, `?3` and `?4` the [`Cursor`], `?5` the limit, `?6` the group.
+/// Parameters: `?1` the queue, `?2` the status, `?3` and `?4` the [`Cursor`], `?5` the limit, `?6` the group, and `?7`
+/// a key up to which all tasks have expired.
 fn statement(query: &TaskQuery, newest_first: bool, has_group: bool) -> String {
     let source = if has_group {
         "INDEXED BY tasks_of_group WHERE grp || '' = ?6 AND grp IS NOT NULL"
@@ -137,14 +140,14 @@ fn statement(query: &TaskQuery, newest_first: bool, has_group: bool) -> String {
     let part = |place: &str, by: &str| {
         format!(
             "SELECT seq, key FROM tasks {source} AND queue = (SELECT id FROM queues WHERE name = ?1) AND status = ?2
-             AND {place} ORDER BY {by} LIMIT ?5"
+             AND {place} AND key + 0 > ?7 ORDER BY {by} LIMIT ?5"
         )
     };
     let by = format!("key{order}, seq{order}");
     match query.status {
         // `+ 0` keeps the planner from reading all tasks in the order of the primary key.
         Status::Running => part(&format!("seq + 0 {sign} ?4"), &format!("seq + 0{order}")),
-        Status::Queued => {
+        Status::Queued | Status::DeadLettered => {
             // One bound of each part is the position itself, limited to that part. The index then serves both bounds.
             let (ready_bound, parked_bound) = if newest_first {
                 (String::new(), format!("key >= {PARKED} AND "))

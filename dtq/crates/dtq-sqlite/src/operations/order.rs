@@ -4,12 +4,11 @@
 //! The tasks with a unique key that merges calls form such a group, too.
 //!
 //! With `OnDeadLetter::Hold`, a dead letter keeps its position and *holds* the group until it is requeued, discarded or
-//! deleted.
+//! purged.
 
 use std::collections::BTreeMap;
 
 use dtq_core::build;
-use dtq_core::store::BATCH;
 use dtq_core::types::{HeldGroup, NewTask, QueueName, QueuedGroup, Status, TaskId, Timestamp};
 use rusqlite::params;
 
@@ -137,19 +136,6 @@ impl QueueTxn<'_> {
         );
         Ok(!self.conn.exists(&sql, [seq])?)
     }
-
-    /// Releases up to [`BATCH`] groups whose dead letters have reached the end of their retention.
-    pub(super) fn end_expired_holds(&mut self) -> JobResult<()> {
-        self.expired_holds()?.into_iter().try_for_each(|seq| self.leave_order(seq))
-    }
-
-    fn expired_holds(&self) -> JobResult<Vec<i64>> {
-        if self.queue.waiting() == 0 {
-            return Ok(Vec::new());
-        }
-        let sql = "SELECT task FROM group_order WHERE queue = ?1 AND held_until <= ?2 LIMIT ?3";
-        self.conn.query_all(sql, params![self.queue.id, self.now.as_millis(), sql_int(BATCH)], |row| row.get(0))
-    }
 }
 
 /// Returns the unique key of a task, if it merges calls.
@@ -184,13 +170,6 @@ pub(super) fn with_merge_key(
         }
     }
     Ok(found)
-}
-
-/// Returns when the retention of the first dead letter that holds a group ends.
-pub(super) fn next_hold_end(conn: &Connection, queue: i64) -> JobResult<Option<i64>> {
-    let sql =
-        "SELECT held_until FROM group_order WHERE queue = ?1 AND held_until IS NOT NULL ORDER BY held_until LIMIT 1";
-    conn.query_optional(sql, [queue], |row| row.get(0))
 }
 
 /// Returns the number of held groups, and those that have been held longest.

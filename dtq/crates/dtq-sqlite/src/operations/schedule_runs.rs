@@ -3,12 +3,12 @@
 use dtq_core::store::{
     DueSchedule, RunOutcome, SCHEDULE_VISIBILITY_TIMEOUT, SCHEDULES_PER_CLAIM, ScheduleRun, UNDECLARED_RETENTION,
 };
-use dtq_core::types::{AuditAction, OverlapPolicy, QueueName, Status, TaskId, Timestamp};
+use dtq_core::types::{AuditAction, OverlapPolicy, Period, QueueName, Status, TaskId, Timestamp};
 use rusqlite::params;
 
 use super::enqueue;
 use crate::errors::JobResult;
-use crate::task_format::{Head, LocalId, TaskFlags, millis};
+use crate::task_format::{Head, LocalId, TaskFlags, metadata_at, millis};
 use crate::transaction::{QueueTxn, Txn};
 
 /// Returns the schedules to check now. Each is hidden from other claims for a while, so that one worker at a time
@@ -83,6 +83,7 @@ pub(super) fn run_schedule(txn: &mut Txn<'_>, run: &ScheduleRun) -> JobResult<Ru
         stored.enqueued += i64::try_from(enqueued_ids.len()).unwrap_or(i64::MAX);
         stored.last_task = enqueued_ids.last().cloned().or(stored.last_task);
         stored.last_at = run.latest.map(Timestamp::as_millis).or(stored.last_at);
+        stored.covered_until = run.covered_until.map(|time| time.to_string()).or(stored.covered_until);
     }
 
     match &run.requested_by {
@@ -95,6 +96,17 @@ pub(super) fn run_schedule(txn: &mut Txn<'_>, run: &ScheduleRun) -> JobResult<Ru
     }
     queue_txn.save_schedule(&stored)?;
     Ok(if skipped { RunOutcome::Skipped } else { RunOutcome::Applied(enqueued_ids) })
+}
+
+/// Lets the next period of a schedule begin after that of a run that has succeeded.
+pub(super) fn cover_period(txn: &QueueTxn<'_>, head: &Head) -> JobResult<()> {
+    let sql = "SELECT coalesce(schedule, ''), meta FROM tasks WHERE seq = ?1";
+    let (name, metadata): (String, _) =
+        txn.conn.query_one(sql, [head.seq], |row| Ok((row.get(0)?, metadata_at(row, 1)?)))?;
+    let Some(period) = Period::of(&metadata) else { return Ok(()) };
+    let sql = "UPDATE schedules SET covered_until = ?3, revision = revision + 1
+               WHERE queue = ?1 AND name = ?2 AND covered_until < ?3";
+    txn.conn.execute(sql, params![txn.queue.id, name, period.end.to_string()])
 }
 
 fn unfinished(txn: &QueueTxn<'_>, id: &TaskId) -> JobResult<Option<Head>> {

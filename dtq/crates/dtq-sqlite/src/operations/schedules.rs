@@ -14,7 +14,7 @@ use crate::transaction::{QueueTxn, View};
 /// The columns that [`StoredSchedule::read`] reads.
 const COLUMNS: &str =
     "name, spec, payload, in_code, revision, paused, undeclared_at, declared_until, since, planned_at, next_at,
-    check_at, last_at, last_task, enqueued, skipped";
+    check_at, last_at, last_task, enqueued, skipped, covered_until";
 
 /// The row of a schedule. Instants are milliseconds.
 #[derive(Debug, Clone)]
@@ -35,6 +35,7 @@ pub(super) struct StoredSchedule {
     pub(super) last_task: Option<TaskId>,
     pub(super) enqueued: i64,
     pub(super) skipped: i64,
+    pub(super) covered_until: Option<String>,
 }
 
 impl StoredSchedule {
@@ -58,6 +59,7 @@ impl StoredSchedule {
             last_task: None,
             enqueued: 0,
             skipped: 0,
+            covered_until: None,
         }
     }
 
@@ -80,6 +82,7 @@ impl StoredSchedule {
             last_task: last_task.and_then(|id| id.parse().ok()),
             enqueued: row.get("enqueued")?,
             skipped: row.get("skipped")?,
+            covered_until: row.get("covered_until")?,
         })
     }
 
@@ -120,6 +123,7 @@ impl StoredSchedule {
             since: Timestamp::from_millis(self.since),
             next_run_at: self.next_at.map(Timestamp::from_millis),
             last_run_at: self.last_at.map(Timestamp::from_millis),
+            covered_until: self.covered_until.as_deref().and_then(Timestamp::parse),
             last_task_id: self.last_task.clone(),
             enqueued: number(self.enqueued),
             skipped: number(self.skipped),
@@ -163,6 +167,7 @@ impl QueueTxn<'_> {
             last_task: stored.last_task.as_ref().map(ToString::to_string),
             enqueued: stored.enqueued,
             skipped: stored.skipped,
+            covered_until: stored.covered_until,
         })?;
         self.follow_ups.changed_schedules.insert(self.queue.name.clone());
         Ok(())

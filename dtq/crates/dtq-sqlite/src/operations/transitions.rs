@@ -9,11 +9,11 @@ use rusqlite::params;
 
 use super::listing::last_failure;
 use super::pruning::pruned_payload;
-use super::{enqueue, kept_steps, workers};
+use super::{enqueue, kept_steps, schedule_runs, workers};
 use crate::database::columns::update_row;
 use crate::errors::JobResult;
 use crate::lease_token::Token;
-use crate::task_format::{Body, Head, LocalId, OPEN, TaskFlags, head, millis, sql_int, status_code};
+use crate::task_format::{Body, Head, LASTING, LocalId, OPEN, TaskFlags, head, millis, sql_int, status_code};
 use crate::transaction::QueueTxn;
 
 /// How a task ends.
@@ -54,6 +54,12 @@ impl TaskEnd<'_> {
     /// Returns how a ready task ends if it must not start: its time to live has ended, or its row is damaged.
     pub(super) fn before_start(head: &Head, body: &Body, now: Timestamp) -> Option<Self> {
         if head.expired(now) { Some(Self::by_store(head, Status::Expired, None)) } else { Self::of_damaged(head, body) }
+    }
+
+    /// Returns true for a dead letter that does not expire, because it holds its group or may owe a cleanup.
+    fn is_lasting(&self, head: &Head) -> bool {
+        let owes_cleanups = self.failure.as_ref().is_some_and(|failure| head.may_owe_cleanups(failure.kind));
+        self.status == Status::DeadLettered && (head.flags.holds_group() || owes_cleanups)
     }
 
     fn event(&self) -> EventKind {
@@ -305,9 +311,13 @@ impl QueueTxn<'_> {
         {
             enqueue::insert_failure_handler(self, head, &failure)?;
         }
+        if end.status == Status::Succeeded && head.flags.contains(TaskFlags::SCHEDULED) {
+            schedule_runs::cover_period(self, head)?;
+        }
         self.unmark_failing(head)?;
         match delete_at {
             None => self.delete_rows(head, head.may_have_attempts())?,
+            Some(delete_at) if end.is_lasting(head) => self.keep_finished(head, end, delete_at | LASTING)?,
             Some(delete_at) => self.keep_finished(head, end, delete_at)?,
         }
         Ok(end.status)

@@ -9,7 +9,7 @@ use dtq_core::types::{QueueName, Status, Timestamp};
 use tokio::time::Instant;
 
 use super::claim::RECLAIM_INTERVAL;
-use super::{order, resumptions, suspects};
+use super::{resumptions, suspects};
 use crate::SqliteStore;
 use crate::errors::JobResult;
 use crate::limits::eligible::TaskLimits;
@@ -93,7 +93,7 @@ fn time_until_work(view: &View<'_>, queue: &Queue, kind: ClaimKind, unknown: &[S
     Ok(first.map(|first| Timestamp::from_millis(first).since(view.now)))
 }
 
-/// Returns when a task may start, a task or schedule is due, or an ordered group is no longer held.
+/// Returns when a task may start, or a task or schedule is due.
 fn next_task_work(view: &View<'_>, queue: &Queue, unknown: &[String]) -> JobResult<Option<i64>> {
     if queue.paused {
         return Ok(None);
@@ -102,10 +102,9 @@ fn next_task_work(view: &View<'_>, queue: &Queue, unknown: &[String]) -> JobResu
         // The clock was set back, so a claim must restart the waits.
         return Ok(Some(0));
     }
-    let hold_end = if queue.waiting() > 0 { order::next_hold_end(view.conn, queue.id)? } else { None };
     let start = next_start(view, queue, unknown)?;
     let due = queue.first_due(view.conn)?;
-    Ok([queue.state.schedules_at, start, due, hold_end].into_iter().flatten().min())
+    Ok([queue.state.schedules_at, start, due].into_iter().flatten().min())
 }
 
 /// Returns when a ready task may start on a worker that does not know the names `unknown`.
@@ -113,7 +112,7 @@ fn next_start(view: &View<'_>, queue: &Queue, unknown: &[String]) -> JobResult<O
     if queue.state.counts.queued == 0 || queue.free_permits() == Some(0) {
         return Ok(None);
     }
-    let by_rate = queue.rate.map(|rate| rate.next_start(queue.state.rate_usage, view.now)).unwrap_or_default();
+    let by_rate = queue.next_start_by_rate(view.conn, view.now)?.unwrap_or_default();
     if queue.has_queued(view.conn, 0..=PARKED - 1)? {
         return Ok(Some(by_rate.as_millis()));
     }

@@ -271,11 +271,6 @@ impl Queue {
         }
     }
 
-    /// Returns the number of waiting tasks.
-    pub(crate) fn waiting(&self) -> u64 {
-        self.state.counts.waiting
-    }
-
     /// Counts a resumption that starts (1) or ends (-1).
     pub(crate) fn count_resumption(&mut self, change: i64) {
         self.state.resuming = self.state.resuming.saturating_add_signed(change);

@@ -7,5 +7,6 @@ mod limits;
 mod many_queues;
 mod order;
 mod ordered_groups;
+mod periods;
 mod races;
 mod schedules;

@@ -19,13 +19,19 @@ async fn in_order(ctx: &Context, #[state] probe: &Probe, customer: u32, event: u
     }
 }
 
-#[dtq::task(queue = "ordered", group = "all", ordered(on_dead_letter = "hold"))]
+#[dtq::task(queue = "ordered", group = "all", ordered)]
 async fn in_order_at_gate(#[state] probe: &Probe, event: u32) {
     probe.note(event.to_string());
     probe.gate().await;
 }
 
-#[dtq::task(queue = "ordered", group = "all", ordered, concurrency = 5, idempotency_key = "{event}")]
+#[dtq::task(
+    queue = "ordered",
+    group = "all",
+    ordered(on_dead_letter = "release"),
+    concurrency = 5,
+    idempotency_key = "{event}"
+)]
 async fn ordered_step(#[state] probe: &Probe, event: u32) -> Result<u32, TaskError> {
     probe.inside(tokio::task::yield_now()).await;
     probe.note(event.to_string());

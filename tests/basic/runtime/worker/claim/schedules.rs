@@ -24,7 +24,7 @@ async fn chimes_long(#[state] probe: &Probe) {
 /// Every ten minutes, with a recorded line for each run.
 fn every_ten_minutes(what: &str) -> NewSchedule {
     let recurrence = Recurrence::every(MINUTE * 10).unwrap();
-    NewSchedule::new("chimes", recurrence, &chimes::enqueue(what.to_owned())).unwrap()
+    NewSchedule::new("chimes", recurrence, &chimes::enqueue(what.to_owned())).unwrap().overlap(OverlapPolicy::Allow)
 }
 
 /// Moves the clock just past a multiple of ten minutes, so that no run becomes due unless the test advances the clock.
@@ -119,7 +119,7 @@ async fn a_run_is_skipped_while_the_last_task_runs(w: &World) {
     let fixture = between_runs(w);
     let worker = fixture.worker().await;
     let recurrence = Recurrence::cron("*/10 * * * *", "Europe/Berlin").unwrap();
-    let schedule = NewSchedule::new("long", recurrence, &chimes_long::enqueue()).unwrap().overlap(OverlapPolicy::Skip);
+    let schedule = NewSchedule::new("long", recurrence, &chimes_long::enqueue()).unwrap();
     let id = add_schedule(&fixture, schedule).await;
     comes_to(&fixture, &id, Duration::from_millis(5)).await;
     fixture.probe.wait_for("begins", 1).await;
@@ -221,9 +221,13 @@ async fn an_interval_continues_after_the_clock_was_ahead(w: &World) {
     let fixture = between_runs(w);
     let worker = fixture.worker().await;
     let recurrence = Recurrence::every(Duration::from_secs(1)).unwrap();
-    let id =
-        add_schedule(&fixture, NewSchedule::new("chimes", recurrence, &chimes::enqueue("bim".to_owned())).unwrap())
-            .await;
+    let id = add_schedule(
+        &fixture,
+        NewSchedule::new("chimes", recurrence, &chimes::enqueue("bim".to_owned()))
+            .unwrap()
+            .overlap(OverlapPolicy::Allow),
+    )
+    .await;
     comes_to(&fixture, &id, 60 * MINUTE).await;
     let is_ahead = |schedule: &Schedule| schedule.last_run_at.is_some_and(|last| w.now().since(last) < 30 * MINUTE);
     let ran_ahead = || async { Some(schedule_info(&fixture, &id).await.schedule).filter(is_ahead) };
@@ -285,20 +289,6 @@ async fn missed_runs_are_counted(w: &World) {
     }
 }
 
-async fn a_schedule_cannot_skip_runs_that_all_count(w: &World) {
-    let schedules = w.client().schedules();
-    let every_run = || {
-        let schedule = NewSchedule::new("all", Recurrence::every(MINUTE).unwrap(), &chimes::enqueue("x".into()));
-        schedule.unwrap().missed(MissedRunPolicy::All)
-    };
-    let not_added = schedules.add(every_run().overlap(OverlapPolicy::Skip)).await.unwrap_err();
-    schedules.add(every_run()).await.unwrap();
-    let not_changed = schedules.change(every_run().overlap(OverlapPolicy::Skip)).await.unwrap_err();
-    for error in [not_added, not_changed] {
-        assert!(error.to_string().contains("concurrency = 1"), "{error}");
-    }
-}
-
 #[dtq::task]
 async fn chimes_late(ctx: &dtq::Context, #[state] probe: &Probe) -> Result<(), dtq::TaskError> {
     probe.note("tries");
@@ -318,10 +308,10 @@ async fn a_due_run_retries_the_steps_of_an_unfinished_workflow(w: &World) {
     let worker = fixture.worker().await;
     let recurrence = Recurrence::every(MINUTE * 10).unwrap();
     let schedule = NewSchedule::new("chimes", recurrence, &chimes_nested::enqueue(1)).unwrap();
-    let refusal = fixture.client.schedules().add(schedule.clone()).await.unwrap_err();
+    let refusal = fixture.client.schedules().add(schedule.clone().overlap(OverlapPolicy::Allow)).await.unwrap_err();
     assert!(refusal.to_string().contains("would pile up"), "{refusal}");
 
-    let id = add_schedule(&fixture, schedule.overlap(OverlapPolicy::Skip)).await;
+    let id = add_schedule(&fixture, schedule).await;
     comes_to(&fixture, &id, Duration::from_millis(5)).await;
     let waits = || async { Some(w.stats().await).filter(|stats| (stats.retrying, stats.waiting) == (1, 2)) };
     eventually("the step waits for its retry", waits).await;
@@ -347,7 +337,7 @@ async fn a_due_run_retries_an_inline_step(w: &World) {
     let worker = fixture.worker().await;
     let recurrence = Recurrence::every(MINUTE * 10).unwrap();
     let schedule = NewSchedule::new("chimes", recurrence, &chimes_in_one_attempt::enqueue()).unwrap();
-    let id = add_schedule(&fixture, schedule.overlap(OverlapPolicy::Skip)).await;
+    let id = add_schedule(&fixture, schedule).await;
     comes_to(&fixture, &id, Duration::from_millis(5)).await;
     eventually("the step waits for its retry", async || (w.stats().await.retrying == 1).then_some(())).await;
     comes_to(&fixture, &id, Duration::from_millis(5)).await;
@@ -396,7 +386,6 @@ on_all_stores! {
     all_missed_runs_start_even_if_they_need_several_transitions,
     a_due_run_retries_the_steps_of_an_unfinished_workflow,
     a_due_run_retries_an_inline_step,
-    a_schedule_cannot_skip_runs_that_all_count,
     an_interval_continues_after_the_clock_was_ahead,
     a_cron_run_is_not_repeated_after_the_clock_was_set_back,
     each_run_creates_one_task_with_three_workers,

@@ -69,9 +69,7 @@ pub(super) fn attach(request: &mut Request, spec: &ScheduleSpec) -> Value {
 
 /// Attaches the payload of a run, and returns its object.
 fn attach_run(store: &dyn Transport, request: &mut Request, run: &ScheduleRun) -> Value {
-    // The tasks of all runs are equal, so only one is sent.
-    let task = run.tasks.first();
-    let payload = task.map(|task| request.attach(task.payload.clone()));
+    let payload = run.tasks.first().map(|task| request.attach(task.payload.clone()));
     json!({
         "name": run.id.name(),
         "revision": run.revision,
@@ -79,9 +77,9 @@ fn attach_run(store: &dyn Transport, request: &mut Request, run: &ScheduleRun) -
         "next": run.next.map(instant),
         "latest": run.latest.map(instant),
         "missed": run.missed,
-        "count": run.tasks.len(),
+        "covered_until": run.covered_until,
         "skips_overlaps": run.overlap == OverlapPolicy::Skip,
-        "task": task.map(|task| store.encode_run(task)),
+        "tasks": Vec::from_iter(run.tasks.iter().map(|task| store.encode_run(task))),
         "payload": payload,
         "audit": run.requested_by.as_ref().map(|actor| audit(AuditAction::RunSchedule, &run.id.to_string(), actor)),
     })
@@ -106,6 +104,7 @@ pub fn read_schedule(queue: &QueueName, text: &Bytes) -> Option<Schedule> {
             since: state.time("since")?,
             next_run_at: state.time("next"),
             last_run_at: state.time("last"),
+            covered_until: state.get("covered_until"),
             last_task_id: state.get("last_task"),
             enqueued: state.get("enqueued")?,
             skipped: state.get("skipped")?,

@@ -1,4 +1,4 @@
-//! The `failures` command: shows the retries and the dead letters, grouped by error.
+//! The `failures` command: shows the retries, the dead letters and the expired tasks, grouped by error.
 
 use clap::Args;
 use dtq_core::types::{QueueName, Timestamp};

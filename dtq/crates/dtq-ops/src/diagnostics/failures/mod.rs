@@ -96,6 +96,10 @@ async fn errors_of(client: &Client, overview: &Overview, queue: &QueueState) -> 
     let investigation = Investigation { client, overview, queue, horizon };
     let mut errors = investigation.recent_errors(&recent).await?;
     errors.extend(investigation.old_errors(&old));
+    if overview.depth == CheckDepth::Full && queue.stats.expired > 0 {
+        // They are only described. The check of the queue decides whether they are a problem.
+        errors.extend(investigation.old_errors(&Sample::read_expired(client, queue).await?));
+    }
     errors.sort_by_key(CommonError::urgency);
     let shown = if overview.depth == CheckDepth::Light { MAX_SHOWN } else { usize::MAX };
     for error in errors.iter_mut().take(shown).filter(|error| error.has_workflows && error.can_requeue) {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
 use dtq_core::store::StoreError;
-use dtq_core::types::{ErrorKind, Limit, Record, Status, TaskId, TaskLimit, TaskSummary, Timestamp};
+use dtq_core::types::{ErrorKind, Failure, Limit, Record, Status, TaskId, TaskLimit, TaskSummary, Timestamp};
 use dtq_runtime::client::Client;
 use dtq_runtime::worker::MAX_UNDECODABLE_DELAY;
 use dtq_runtime::workflow::attempt::QUICK_RETRIES;
@@ -133,6 +133,16 @@ impl Sample {
             self.tasks.extend(failed);
         }
         Ok(old)
+    }
+
+    /// Reads the newest expired tasks. Their expiry counts as their error.
+    pub(super) async fn read_expired(client: &Client, queue: &QueueState) -> Result<Self, StoreError> {
+        let mut page =
+            client.queue(&queue.name).tasks().newest_first().status(Status::Expired).page(None, PAGE).await?;
+        for task in &mut page.tasks {
+            task.last_failure = Some(Failure::new(ErrorKind::Expired, "its time to live ended"));
+        }
+        Ok(Self { tasks: page.tasks, is_partial: page.next.is_some(), ..Self::default() })
     }
 
     /// Returns the tasks that wait behind these.

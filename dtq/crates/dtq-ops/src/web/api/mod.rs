@@ -90,6 +90,7 @@ pub(super) fn routes() -> Router<Arc<Site>> {
         .routes(routes!(schedules::change))
         .routes(routes!(schedules::remove))
         .routes(routes!(schedules::run))
+        .routes(routes!(schedules::backfill))
         .routes(routes!(schedules::pause))
         .routes(routes!(schedules::resume))
         // The texts have addresses and errors of the store.

@@ -4,7 +4,7 @@ use axum::extract::State;
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
 use dtq_core::internal::suggest;
-use dtq_core::internal::times::duration;
+use dtq_core::internal::times::{TimeBound, duration};
 use dtq_core::schedule::{Recurrence, RecurrenceError};
 use dtq_core::types::{MissedRunPolicy, OverlapPolicy, QueueName, ScheduleId, Timing};
 use dtq_runtime::admin::enqueue_by_name::NamedCall;
@@ -19,7 +19,7 @@ use super::fields::{Fields, invalid, parse_field};
 use super::lists::{Page, selected_queues};
 use super::request::{Reason, request_body};
 use crate::common::queues::schedule_page;
-use crate::views::{RemovedScheduleView, ScheduleRunView, ScheduleView};
+use crate::views::{BackfillView, RemovedScheduleView, ScheduleRunView, ScheduleView};
 use crate::web::errors::HttpError;
 use crate::web::extract::{HandlerResult, PathParams, SiteState, parse_param};
 use crate::web::{Access, Site};
@@ -62,6 +62,21 @@ request_body! {
         timing: TimingFields,
         reason: Reason,
     }
+}
+
+request_body! {
+    struct BackfillRequest {
+        range: RangeFields,
+        reason: Reason,
+    }
+}
+
+#[derive(Deserialize, ToSchema)]
+struct RangeFields {
+    /// The runs after this time are repeated. It can also be a date, or an age such as `7d`.
+    from: String,
+    /// The runs up to and including this time are repeated.
+    to: String,
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -254,6 +269,29 @@ pub(super) async fn run(
     let id = path.id()?;
     let task = schedules_for(&site, &access, body.into_request()?).run_now(&id).await?;
     Ok(Json(ScheduleRunView::new(&id, task.id())).into_response())
+}
+
+/// Runs the periods of a past range again.
+#[utoipa::path(
+    post,
+    path = "/schedules/{id}/backfill",
+    operation_id = "backfillSchedule",
+    params(SchedulePath),
+    request_body(content = BackfillRequest, example = json!({"from": "7d", "to": "0s"})),
+    responses((status = 200, body = BackfillView))
+)]
+pub(super) async fn backfill(
+    State(site): SiteState,
+    Extension(access): Extension<Access>,
+    PathParams(path): PathParams<SchedulePath>,
+    Body(body): Body,
+) -> HandlerResult {
+    let id = path.id()?;
+    let BackfillRequest { range, reason } = body.into_request()?;
+    let time = |name, text: &str| text.parse::<TimeBound>().map_err(|error| invalid(name, error));
+    let (from, to) = (time("from", &range.from)?, time("to", &range.to)?);
+    let tasks = schedules_for(&site, &access, reason).backfill(&id, from, to).await?;
+    Ok(Json(BackfillView::new(&id, tasks)).into_response())
 }
 
 fn schedules_for(site: &Site, access: &Access, reason: Reason) -> Schedules {

@@ -1,7 +1,7 @@
 //! Applies the forms for a queue, for a schedule, and for tasks with their ids.
 
 use axum::response::{IntoResponse, Redirect, Response};
-use dtq_core::internal::times::duration;
+use dtq_core::internal::times::{TimeBound, duration};
 use dtq_core::schedule::Recurrence;
 use dtq_core::store::{RequeueFrom, RequeueMode, TaskAction};
 use dtq_core::types::{Limit, LimitChanges, LimitOverrides, QueueName, ScheduleId, TaskId};
@@ -58,6 +58,10 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
         }
         "reset-group" => set_limits(&queue()?, &group, LimitChanges::new(), true, reason).await?,
         "run-schedule" => back = task_link(schedules.run_now(&schedule()?).await?.id()),
+        "backfill-schedule" => {
+            let (from, to) = (fields.required::<TimeBound>("from")?, fields.required::<TimeBound>("to")?);
+            back = schedules.backfill(&schedule()?, from, to).await?.first().map_or(back, task_link);
+        }
         "pause-schedule" => schedules.pause(&schedule()?).await?,
         "resume-schedule" => schedules.resume(&schedule()?).await?,
         "change-schedule" => schedules.change(changed_schedule(&visit, schedule()?).await?).await?,

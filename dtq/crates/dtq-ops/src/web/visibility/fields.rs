@@ -153,7 +153,7 @@ pub(in crate::web) const DEFINITIONS: Visible = Fields(&[PAGE], &[("items", DEFI
 
 pub(in crate::web) const SCHEDULE: Visible = scalars(&[
     "id queue task description cron tz every_ms missed overlap origin paused declared",
-    "next_run_at last_run_at last_task_id enqueued skipped",
+    "next_run_at last_run_at covered_until last_task_id enqueued skipped",
 ]);
 pub(in crate::web) const SCHEDULES: Visible = Fields(&[PAGE], &[("items", SCHEDULE)]);
 

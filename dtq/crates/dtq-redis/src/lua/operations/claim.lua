@@ -206,7 +206,7 @@ end
 -- Reduces the slots to what the rate and the concurrency limit of the whole queue permit.
 local function apply_queue_limits(q, claim, state)
   local all = config.read(q)
-  local permitted = rate.available(q, rate.QUEUE, all.rate)
+  local permitted = limits.available_by_rate(q)
   if all.concurrency then
     permitted = math.min(permitted, math.max(0, all.concurrency - count_running(q, state.priorities)))
   end

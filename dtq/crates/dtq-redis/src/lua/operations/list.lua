@@ -213,12 +213,10 @@ end
 
 -- Lists dead letters. Those whose retention is over remain in the stream until a claim trims it.
 local function list_dead(q, listing, cursor)
-  local oldest = math.max(0, q.now - tasks.DEAD_LETTER_RETENTION + 1)
-  local low = string.format('%d', oldest)
-  local high = '+'
+  local low, high = '-', '+'
   if cursor ~= '' and listing.is_newest then
     high = '(' .. cursor
-  elseif cursor ~= '' and tonumber(string.match(cursor, '^%d+')) >= oldest then
+  elseif cursor ~= '' then
     low = '(' .. cursor
   end
 
@@ -226,6 +224,8 @@ local function list_dead(q, listing, cursor)
     if listing.budget == 0 then return nil end
     listing.budget = listing.budget - 1
     listing.reached = entry
+    local is_old = tonumber(string.match(entry, '^%d+')) <= q.now - tasks.DEAD_LETTER_RETENTION
+    if is_old and not tasks.is_lasting(q, fields[2]) then return 0 end
     local summary = fields[4] or '' -- Another program may have added the entry.
     listing.add(fields[2], summary)
     return #summary

@@ -6,6 +6,7 @@
 -- Earlier programs keep writing meanwhile, and a workflow can enqueue a step in a queue that is not migrated yet. So a
 -- step must be repeatable, and must leave data that already has a later format as it is.
 
+local dead = require('dead')
 local due = require('due')
 local format = require('format')
 local queue = require('queue')
@@ -48,11 +49,29 @@ local function list_unfinished_sagas(q, cursor)
   return #entries == queue.BATCH and entries[#entries][1] or START
 end
 
+-- In format 2, every dead letter expired.
+local function keep_needed_dead_letters(q, cursor)
+  local entries = redis.call('XRANGE', q.root .. 'dead', '(' .. cursor, '+', 'COUNT', queue.BATCH)
+  for _, entry in ipairs(entries) do
+    local id, summary = entry[2][2], entry[2][4] or ''
+    -- Reading every record would take most of the time.
+    local may_be_needed = string.find(summary, '"hold"', 1, true) or string.find(summary, ' cleanup ', 1, true)
+      or string.find(summary, ' unknown_task ', 1, true)
+    local task = may_be_needed and tasks.find_finished(q, id)
+    if task and not task.defect then
+      dead.set_expiry(q, task)
+      due.remove(q, due.hold_end(id))
+    end
+  end
+  return #entries == queue.BATCH and entries[#entries][1] or START
+end
+
 -- Each step has the format that it leads to, and a function that returns the next cursor, or nil to begin again.
 local STEPS = {
   { 2, sort_urgent('delayed') },
   { 2, sort_urgent('retrying') },
   { 2, list_unfinished_sagas },
+  { 3, keep_needed_dead_letters },
 }
 
 return function(KEYS)

@@ -6,9 +6,9 @@
 local config = require('limits/config')
 local due = require('due')
 local eligible = require('limits/eligible')
+local limits = require('limits')
 local protocol = require('protocol')
 local queue = require('queue')
-local rate = require('limits/rate')
 local ready = require('ready')
 
 local function has_entries(q, priorities)
@@ -24,7 +24,7 @@ local function next_start(q, priorities, skipped)
   if all.backfill or all.rescoring then return q.now end
   if not ready.has_unread(q, priorities) and not eligible.any(q, skipped) then return due.NEVER end
   if all.concurrency and select(2, ready.count(q, priorities)) >= all.concurrency then return due.NEVER end
-  return math.ceil(rate.next_start(q, rate.QUEUE, all.rate))
+  return limits.queue_start_time(q)
 end
 
 -- Returns when a claim of tasks has work.

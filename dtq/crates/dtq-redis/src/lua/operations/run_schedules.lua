@@ -1,6 +1,6 @@
 -- run_schedules.lua: enqueues the tasks of due runs, and stores the times of the next ones. See `ScheduleRun`.
--- Request  runs, each with name, revision, from, next, latest, missed, skips_overlaps, count (of tasks), task and
---          payload (attached) unless the count is 0, and audit if a person asked for the run
+-- Request  runs, each with name, revision, from, next, latest, missed, covered_until, skips_overlaps, tasks, their
+--          payload (attached) if there are any, and audit if a person asked for the run
 -- Reply    outcomes: for each run `applied` with the ids of its tasks, `skipped` (the last task is unfinished), or
 --          `stale`
 
@@ -12,7 +12,6 @@ local due = require('due')
 local limits = require('limits')
 local protocol = require('protocol')
 local queue = require('queue')
-local ready = require('ready')
 local schedules = require('schedules')
 local tasks = require('tasks')
 
@@ -34,20 +33,18 @@ end
 -- Enqueues the task of a run, and returns its id.
 local function add(q, new_task, payload)
   local options = tasks.decode(new_task.options)
-  local entry = backlog.add_entry(q, tostring(new_task.priority), new_task.name, payload, options, new_task.options)
-  local id = ready.first_id(entry)
-  queue.event(q, 'queued', id, 1)
-  return id
+  return (create.enqueue(q, new_task.priority, new_task.name, payload, options, new_task.options, 'simple'))
 end
 
 -- Enqueues the tasks of a request, counts them in the schedule, and returns their full ids. `superseded`: the retrying
 -- task that the first one replaces, or nil.
 local function enqueue(q, schedule, request, payload, superseded)
   local ids = {}
-  if superseded then ids[1] = replace(q, superseded, request.task, payload) end
-  while #ids < request.count do ids[#ids + 1] = add(q, request.task, payload) end
-  schedule.last_task = ids[request.count]
-  schedule.runs = schedule.runs + request.count
+  if superseded then ids[1] = replace(q, superseded, request.tasks[1], payload) end
+  for i = #ids + 1, #request.tasks do ids[i] = add(q, request.tasks[i], payload) end
+  schedule.last_task = ids[#ids]
+  schedule.runs = schedule.runs + #ids
+  schedule.covered = request.covered_until or schedule.covered
   if not config.read(q).paused then queue.notify(q) end
 
   local full_ids = {}
@@ -76,7 +73,7 @@ end
 -- `overlap`.
 local function resolve_overlap(q, schedule, request, previous)
   -- A task has the `schedule` option only if later runs supersede its retries.
-  local is_replaceable = schedules.yields_to_later_runs(previous) and tasks.decode(request.task.options).schedule
+  local is_replaceable = schedules.yields_to_later_runs(previous) and tasks.decode(request.tasks[1].options).schedule
   if is_replaceable and previous.status == 'retrying' then return 'supersede' end
 
   local would_pile_up = is_replaceable and is_throttled(q, schedule, previous)
@@ -87,7 +84,7 @@ end
 
 -- Enqueues or skips the tasks of a request, and returns its reply. The caller writes the schedule.
 local function enqueue_or_skip(q, schedule, request, payload)
-  if not request.task then return { outcome = 'applied' } end -- The worker has only computed the next run.
+  if #request.tasks == 0 then return { outcome = 'applied' } end -- The worker has only computed the next run.
   local previous = schedule.last_task and tasks.find_unfinished(q, schedule.last_task)
   local decision = previous and resolve_overlap(q, schedule, request, previous)
   if decision == 'skip' then return { outcome = 'skipped' } end
@@ -112,7 +109,7 @@ local function run(q, request, attachments)
   end
 
   if is_manual(request) then
-    queue.audit(q, request.audit, request.count)
+    queue.audit(q, request.audit, #request.tasks)
   else
     schedule.next = request.next -- This is nil if the schedule has no further run.
     due.set_schedule(q, name, schedule.next)

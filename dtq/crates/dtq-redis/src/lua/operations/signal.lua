@@ -30,7 +30,7 @@ local function send(q, task, entry)
   redis.call('HINCRBY', counters, 'signals', 1)
   workflows.append_and_wake(q, task.id, entry)
   -- The new keys of a dead letter get the rest of its retention.
-  if task.ended then reports.finish(q, task, task.ended + tasks.DEAD_LETTER_RETENTION - q.now) end
+  if task.ended then reports.finish(q, task, task.ended + tasks.retention(task, task.status) - q.now) end
   return 'stored'
 end
 

@@ -78,8 +78,6 @@ fn schedule_conflict(option: &str, def: &TaskDef) -> Option<&'static str> {
         "a scheduled task can have no keys and no group: add the schedule at run time instead"
     } else if def.argument_types.iter().any(|&(_, _, has_default)| !has_default) {
         "a schedule calls the task without arguments: give each of them `#[arg(default)]`"
-    } else if every_run_counts && skips {
-        "`missed = \"all\"` says that no run may be skipped, so `overlap` cannot be \"skip\""
     } else if def.workflow && !every_run_counts && !skips {
         "the runs of a workflow would pile up while a step fails: set `overlap = \"skip\"`, or `missed = \"all\"`"
     } else {

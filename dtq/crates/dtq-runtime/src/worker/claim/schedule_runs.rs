@@ -3,19 +3,25 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt::Display;
 use std::sync::Mutex;
+use std::time::Duration;
 
 use dtq_core::internal::{failpoint, join_boxed, lock};
-use dtq_core::schedule::{Due, Recurrence, RecurrenceError, due, first_run};
+use dtq_core::schedule::{Recurrence, RecurrenceError, first_run, last_run, period_start, runs_between};
 use dtq_core::store::{
     ActionRequest, BATCH, BATCH_BYTES, DueSchedule, RunOutcome, SCHEDULES_PER_CLAIM, ScheduleRun, Store, StoreError,
 };
-use dtq_core::types::{MissedRunPolicy, QueueName, ScheduleId, ScheduleSpec, Status, StepKind, TaskId, Timestamp};
+use dtq_core::types::{
+    MissedRunPolicy, OverlapPolicy, Period, QueueName, ScheduleId, Status, StepKind, TaskId, Timestamp,
+};
 
 use crate::client::current_options::CurrentOptions;
 use crate::registry::Registry;
 
 /// How many unfinished steps of the previous run are checked when a run is skipped.
 const MAX_CHECKED_STEPS: usize = 1024;
+
+/// The maximum number of missed runs to count, which limits the cost after a long outage.
+const MAX_COUNTED_RUNS: usize = 10_000;
 
 /// What a worker remembers about schedules between its claims.
 #[derive(Default)]
@@ -174,59 +180,69 @@ async fn retry_steps_now(store: &dyn Store, workflow: TaskId) -> Result<(), Stor
     Ok(())
 }
 
-/// Computes which runs of a schedule to start now, and its next run.
-fn compute(due_schedule: &DueSchedule, busy_since: Timestamp) -> Result<ScheduleRun, RecurrenceError> {
-    let DueSchedule { schedule, now } = due_schedule;
-    let recurrence = Recurrence::from_timing(&schedule.spec.timing)?;
-    let spec = &schedule.spec;
-
-    // The earliest run that has not started yet.
-    let first = match schedule.next_run_at {
-        Some(next) if next <= *now => Some(next),
+/// Returns the earliest run of a schedule that has not been handled yet.
+fn first_open_run(DueSchedule { schedule, now }: &DueSchedule, recurrence: &Recurrence) -> Option<Timestamp> {
+    let after = match (schedule.next_run_at, schedule.covered_until) {
+        (Some(next), _) if next <= *now => return Some(next),
         // The store returns a schedule before its next run if the clock was set back.
-        Some(_) => first_run(&recurrence, *now, schedule.last_run_at),
-        None => first_run(&recurrence, schedule.since.min(*now), schedule.last_run_at),
+        (Some(_), _) => *now,
+        // Not even a pause drops a run.
+        (None, Some(covered)) if schedule.spec.missed == MissedRunPolicy::All => covered.min(schedule.since),
+        (None, _) => schedule.since,
     };
-    let Due { runs, count, next } = match first {
-        Some(first) if first <= *now => due(&recurrence, first, *now, max_runs(spec)),
-        next => Due { runs: Vec::new(), count: 0, next },
-    };
-    let mut runs: Vec<_> = runs.into_iter().filter(|run| !is_skipped(spec, *run, busy_since)).collect();
-    let missed = count.saturating_sub(runs.len()).try_into().unwrap_or(u32::MAX);
-    // The runs that do not fit into one transition stay due.
-    let fitting = (BATCH_BYTES / spec.payload.len().max(1)).max(1);
-    let first_left = runs.get(fitting).copied();
-    runs.truncate(fitting);
+    first_run(recurrence, after.min(*now), schedule.last_run_at)
+}
 
-    Ok(ScheduleRun {
+/// Computes which runs of a schedule to start now, and its next run.
+fn compute(due: &DueSchedule, busy_since: Timestamp) -> Result<ScheduleRun, RecurrenceError> {
+    let DueSchedule { schedule, now } = due;
+    let spec = &schedule.spec;
+    let recurrence = Recurrence::from_timing(&spec.timing)?;
+    let mut run = ScheduleRun {
         id: spec.id.clone(),
         revision: schedule.revision,
         from: schedule.next_run_at,
-        next: first_left.or(next),
-        latest: runs.last().copied(),
-        missed,
-        tasks: runs.iter().map(|_| spec.task_before(next.unwrap_or(Timestamp::MAX).since(*now))).collect(),
-        overlap: spec.overlap,
+        next: first_open_run(due, &recurrence),
+        latest: None,
+        missed: 0,
+        tasks: Vec::new(),
+        covered_until: None,
+        // Such tasks wait for each other in an ordered group.
+        overlap: if spec.missed == MissedRunPolicy::All { OverlapPolicy::Allow } else { spec.overlap },
         requested_by: None,
-    })
-}
+    };
+    let Some(first) = run.next.filter(|first| first <= now) else { return Ok(run) };
 
-/// Returns how many runs may start at once.
-fn max_runs(spec: &ScheduleSpec) -> usize {
-    if spec.missed == MissedRunPolicy::All { MissedRunPolicy::MAX_RUNS } else { 1 }
-}
+    let due_runs = runs_between(&recurrence, first.minus(Duration::from_millis(1)), *now);
+    let (count, ends) = if spec.missed == MissedRunPolicy::All {
+        // The runs that do not fit into one transition stay due.
+        let fitting = (BATCH_BYTES / spec.payload.len().max(1)).clamp(1, MissedRunPolicy::MAX_RUNS);
+        let ends = Vec::from_iter(due_runs.take(fitting));
+        (ends.len(), ends)
+    } else {
+        (due_runs.take(MAX_COUNTED_RUNS).count(), vec![last_run(&recurrence, *now)])
+    };
+    run.next = ends.last().and_then(|last| recurrence.next_after(*last));
 
-fn is_skipped(spec: &ScheduleSpec, run: Timestamp, busy_since: Timestamp) -> bool {
-    spec.missed == MissedRunPolicy::Skip && busy_since.since(run) > MissedRunPolicy::GRACE_PERIOD
+    let mut start = period_start(schedule, &recurrence, first, *now);
+    for end in ends {
+        let is_too_late = spec.missed == MissedRunPolicy::Skip && busy_since.since(end) > MissedRunPolicy::GRACE_PERIOD;
+        // A run by hand may have covered it.
+        if end > start && !is_too_late {
+            let period = Period::new(start, end);
+            run.tasks.push(spec.run(period, run.next.unwrap_or(Timestamp::MAX).since(*now)));
+            (run.latest, run.covered_until, start) = (Some(end), Some(spec.covered_after(period)), end);
+        }
+    }
+    run.missed = count.saturating_sub(run.tasks.len()).try_into().unwrap_or(u32::MAX);
+    Ok(run)
 }
 
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
     use dtq_core::build;
-    use dtq_core::types::{Policy, Priority, Schedule, ScheduleOrigin, Timing};
-
-    use dtq_core::types::OverlapPolicy;
+    use dtq_core::types::{Policy, Priority, Schedule, ScheduleOrigin, ScheduleSpec, Timing};
 
     use super::*;
 
@@ -258,6 +274,7 @@ mod tests {
             since: Timestamp::default(),
             next_run_at: next,
             last_run_at: None,
+            covered_until: None,
             last_task_id: None,
             enqueued: 0,
             skipped: 0,
@@ -289,6 +306,23 @@ mod tests {
         assert_eq!(computed(&hourly(MissedRunPolicy::Skip, OverlapPolicy::Allow, 300)), (1, Some(5), Some(6)));
         let year = 365 * 24 * 60;
         assert_eq!(computed(&hourly(MissedRunPolicy::All, OverlapPolicy::Allow, year)).0, MissedRunPolicy::MAX_RUNS);
+    }
+
+    #[test]
+    fn a_period_begins_where_the_covered_time_ends() {
+        let minutes = |missed, covered_minutes: Option<i64>| {
+            let mut due = hourly(missed, OverlapPolicy::Skip, 200);
+            due.schedule.covered_until = covered_minutes.map(|minutes| Timestamp::from_millis(minutes * 60_000));
+            let periods = compute(&due, due.now).unwrap().tasks.into_iter().map(|task| Period::of(&task.metadata));
+            Vec::from_iter(periods.flatten().map(|one| [one.start, one.end].map(|time| time.as_millis() / 60_000)))
+        };
+        assert_eq!(minutes(MissedRunPolicy::Once, None), [[0, 180]]);
+        assert_eq!(minutes(MissedRunPolicy::All, None), [[0, 60], [60, 120], [120, 180]]);
+        // After a run by hand.
+        assert_eq!(minutes(MissedRunPolicy::All, Some(90)), [[90, 120], [120, 180]]);
+        assert!(minutes(MissedRunPolicy::Once, Some(190)).is_empty());
+        // After the clock was set back.
+        assert_eq!(minutes(MissedRunPolicy::Once, Some(600)), [[0, 180]]);
     }
 
     #[test]
@@ -324,7 +358,7 @@ mod tests {
         };
         let by_default = |expression| hours_kept(expression, Policy::DEFAULT.retention);
         assert_eq!(["* * * * *", "0 1 * * *", "0 1 1 * *"].map(by_default), [1, 24, 7 * 24]);
-        assert_eq!(hours_kept("0 1 * * *", std::time::Duration::ZERO), 0);
+        assert_eq!(hours_kept("0 1 * * *", Duration::ZERO), 0);
     }
 
     /// Returns the minute of the next run after the clock was set back to `minute`. The latest run was at 05:00.
@@ -348,7 +382,7 @@ mod tests {
         assert_eq!(next_runs(cron("* * * * *")), [301, 301, 301, 295, 241, 121]);
         assert_eq!(next_runs(cron("0 * * * *")), [360, 360, 360, 360, 360, 180]);
         assert_eq!(next_runs(cron("0 5 * * *")), [29 * 60; 6]);
-        assert_eq!(next_runs(Timing::Every(std::time::Duration::from_secs(60))), [301, 301, 296, 295, 241, 121]);
+        assert_eq!(next_runs(Timing::Every(Duration::from_secs(60))), [301, 301, 296, 295, 241, 121]);
     }
 
     #[test]

@@ -50,7 +50,7 @@ pub(in crate::cli) struct ScheduleArgs {
     missed: Option<MissedRunPolicy>,
 
     /// What to do when a run is due and the previous task is not finished: enqueue a task anyway, or skip the run;
-    /// `allow` for a new schedule
+    /// `skip` for a new schedule
     #[arg(long, value_parser = one_of(OverlapPolicy::ALL, OverlapPolicy::as_str))]
     overlap: Option<OverlapPolicy>,
 

@@ -2,6 +2,7 @@
 
 mod actions;
 mod add;
+mod backfill;
 mod list;
 
 use clap::Subcommand;
@@ -20,6 +21,8 @@ pub(in crate::cli) enum ScheduleCommand {
     List(list::List),
     /// Run schedules now, without changing their next run
     Run(actions::Selection),
+    /// Run the periods of a past range again, after a confirmation
+    Backfill(backfill::Backfill),
     /// Pause schedules until they are resumed
     Pause(actions::Selection),
     /// Resume paused schedules
@@ -45,6 +48,7 @@ impl ScheduleCommand {
         match self {
             Self::List(command) => command.run(session).await,
             Self::Run(command) => command.run_now(session).await,
+            Self::Backfill(command) => command.run(session).await,
             Self::Pause(command) => command.set_paused(session, PauseAction::Pause).await,
             Self::Resume(command) => command.set_paused(session, PauseAction::Resume).await,
             Self::Add(command) => command.run(session, add::Mode::Add).await,

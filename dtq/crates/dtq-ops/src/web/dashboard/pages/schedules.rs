@@ -89,6 +89,7 @@ pub(in crate::web::dashboard) async fn show_one(visit: Visit) -> Result<Page, Ht
     let facts = html! {
         (fact("Runs", &info.description))
         @if let Some(at) = next_run { (fact("Next run", minute(at, visit.now()) + " UTC")) }
+        @if let Some(at) = schedule.covered_until { (fact("Covered until", minute(at, visit.now()) + " UTC")) }
         (fact("Task", html! { (schedule.spec.task) " in " a href=(queue_link(id.queue())) { (id.queue()) } }))
         (fact("So far", format!("{}, {} skipped", count(schedule.enqueued, "run"), number(schedule.skipped))))
         @if schedule.origin == ScheduleOrigin::Code {
@@ -108,10 +109,15 @@ fn buttons(visit: &Visit, schedule: &Schedule) -> Markup {
     };
     html! {
         (form().ask("Run now", "Enqueues one task. The next run does not change.", &[("run-schedule", "Run now")]))
+        (form().input("After", "from", "").input("Up to", "to", "").ask(
+            "Backfill",
+            "Repeats each run in a past range. Enter dates such as 2027-03-01, times in UTC, or ages such as 7d.",
+            &[("backfill-schedule", "Backfill")],
+        ))
         @if schedule.paused {
             (form().button("resume-schedule", "Resume"))
         } @else {
-            (form().ask("Pause", "Runs are skipped until you resume the schedule.", &[("pause-schedule", "Pause")]))
+            (form().ask("Pause", "No run starts until you resume the schedule.", &[("pause-schedule", "Pause")]))
         }
         @if schedule.origin == ScheduleOrigin::Client {
             @let form = form().input("When", "when", &when).input("Time zone", "zone", zone);
