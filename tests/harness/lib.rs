@@ -44,7 +44,7 @@ pub use logs::{CapturedLog, logs_of};
 pub use operations::Snapshot;
 pub use processes::*;
 pub use queues::{all_pages, applied};
-pub use replies::{Reply, existing, in_progress};
+pub use replies::{Reply, conflict, existing, in_progress};
 pub use schedules::{NIGHTLY, due_run, every};
 pub use seeds::{DEFAULT_SEED, cases, first_seed, sized};
 pub use servers::*;

@@ -22,7 +22,7 @@ async fn each_day_is_one_period_even_if_the_clocks_change(t: &TestApp) {
 #[dtq::test]
 async fn a_task_that_is_enqueued_by_hand_has_no_period(t: &TestApp) {
     let handle = invoices::enqueue().await.unwrap();
-    t.drain().await;
+    t.drain().await.assert_ran::<invoices>(1);
     let error = handle.result(std::time::Duration::ZERO).await.unwrap_err();
     assert!(error.to_string().contains("schedule backfill"), "{error}");
 }

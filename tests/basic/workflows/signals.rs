@@ -77,7 +77,7 @@ async fn the_earlier_of_a_signal_and_a_timer_wins_without_a_worker(w: &World) {
     late.signal(APPROVED, "bob".into()).await.unwrap();
     let worker = fixture.worker().await;
     assert_eq!(in_time.result(TIMEOUT).await.unwrap(), "approved by ann");
-    assert_eq!(late.result(TIMEOUT).await.unwrap(), "approved by bob");
+    assert_eq!(late.result(TIMEOUT).await.unwrap(), "too late");
     worker.stop().await;
 }
 

@@ -206,7 +206,7 @@ async fn random_operations_keep_the_order(w: &World) {
 
 async fn a_dead_letter_that_owes_a_cleanup_does_not_expire(w: &World) {
     let running = w.running(task("saga").workflow()).await;
-    w.store().advance(dtq_tests::first_advance(&running.lease, Vec::new())).await.unwrap();
+    w.store().advance(dtq_tests::workflow_requests::first_advance(&running.lease, Vec::new())).await.unwrap();
     let failure = dtq::types::Failure::new(dtq::types::ErrorKind::Cleanup, "the refund has failed");
     w.settle_to(&running, Transition::Failed { failure }, Status::DeadLettered).await;
     w.advance(Policy::DEAD_LETTER_RETENTION * 3);
