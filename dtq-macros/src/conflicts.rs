@@ -176,9 +176,14 @@ pub(crate) fn check_batch_function(params: &[Param], errors: &mut Errors) {
 }
 
 pub(crate) fn check_burst(settings: &[Entry], errors: &mut Errors) {
-    let has_rate = find_all(settings, &["rate", "group_rate"]).next().is_some();
-    if !has_rate && let Some(burst) = find(settings, "burst") {
-        errors.at(&burst.key, "`burst` requires a rate limit: add `rate = \"100/m\"`");
+    let Some(burst) = find(settings, "burst") else { return };
+    match Vec::from_iter(find_all(settings, &["rate", "group_rate"]))[..] {
+        [] => errors.at(&burst.key, "`burst` requires a rate limit: add `rate = \"100/m\"`"),
+        [rate] if !matches!(&rate.value, Value::Set(rate) if values::has_burst(rate)) => {}
+        _ => errors.at(
+            &burst.key,
+            "a burst belongs to one rate: remove `burst`, and write it in that rate, as in \"100/m, burst 10\"",
+        ),
     }
 }
 

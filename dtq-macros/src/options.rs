@@ -3,6 +3,7 @@
 //! Generated code builds the definition in a local variable, `def`: `priority = 9` becomes `def.priority = 9;`.
 
 use dtq_syntax::cron::Cron;
+use dtq_syntax::duration::parse_rate;
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{ToTokens, quote};
 use syn::{Expr, Path};
@@ -99,18 +100,14 @@ pub(crate) fn value(name: &str, value: &Expr, private: &TokenStream, errors: &mu
 
 /// A number of starts in a period.
 fn rate(value: &Expr, private: &TokenStream, errors: &mut Errors) -> Option<TokenStream> {
-    const WANTED: &str = "a rate such as \"100/m\", with s, m, h or d";
-    const PERIODS: [(&str, u32); 4] = [("s", 1), ("m", 60), ("h", 3600), ("d", 86_400)];
+    const WANTED: &str = "a rate such as \"100/m\", \"100/15min\" or \"5/s, burst 10\"";
     let text = values::string(value, WANTED, errors)?;
-    let parsed = text.value().split_once('/').and_then(|(starts, period)| {
-        let (_, seconds) = PERIODS.iter().find(|(name, _)| *name == period.trim())?;
-        Some((starts.trim().parse::<u32>().ok().filter(|starts| *starts > 0)?, *seconds))
-    });
-    let Some((starts, seconds)) = parsed else {
+    let Some((starts, seconds, burst)) = parse_rate(&text.value()) else {
         errors.at(text, format!("write {WANTED}"));
         return None;
     };
-    Some(quote!(#private::Rate::new(#starts, #seconds)))
+    let burst = burst.map(|burst| quote!(.burst(#burst)));
+    Some(quote!(#private::Rate::new(#starts, #seconds) #burst))
 }
 
 /// A cron expression.

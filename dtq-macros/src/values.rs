@@ -70,9 +70,9 @@ fn panic_at(expr: &Expr, wanted: &str) -> TokenStream {
     quote!(#panic #arguments)
 }
 
-/// Returns true for a string literal with this text.
+/// Returns true for a string literal with this text, in any case.
 pub(crate) fn is_word(expr: &Expr, word: &str) -> bool {
-    matches!(literal(expr), Some(Lit::Str(text)) if text.value() == word)
+    matches!(literal(expr), Some(Lit::Str(text)) if text.value().eq_ignore_ascii_case(word))
 }
 
 /// A string literal or a constant.
@@ -168,16 +168,21 @@ pub(crate) fn duration(expr: &Expr, min: u64, private: &TokenStream, errors: &mu
     }
     let text = string(expr, WANTED, errors)?;
     match parse_millis(&text.value()) {
-        Some(millis) if millis >= min => return Some(quote!(#private::millis(#millis))),
-        Some(_) => errors.at(text, format!("the duration is too short: write \"{min}ms\" or more")),
-        None => errors.at(text, format!("write {WANTED}, up to a century; the units are d, h, m, s and ms")),
+        Ok(millis) if millis >= min => return Some(quote!(#private::millis(#millis))),
+        Ok(_) => errors.at(text, format!("the duration is too short: write \"{min}ms\" or more")),
+        Err(remedy) => errors.at(text, remedy),
     }
     None
 }
 
 /// Returns the milliseconds of a duration, if it is a literal.
 pub(crate) fn literal_millis(expr: &Expr) -> Option<u64> {
-    if let Lit::Str(text) = literal(expr)? { parse_millis(&text.value()) } else { None }
+    if let Lit::Str(text) = literal(expr)? { parse_millis(&text.value()).ok() } else { None }
+}
+
+/// Returns true for the literal of a rate with a burst size.
+pub(crate) fn has_burst(expr: &Expr) -> bool {
+    matches!(literal(expr), Some(Lit::Str(text)) if text.value().contains(','))
 }
 
 /// The name of a task or a queue (`what`). The library checks the same rule at run time.
@@ -208,9 +213,9 @@ pub(crate) fn name_rule(what: &str) -> String {
 pub(crate) fn one_of(expr: &Expr, words: &[&str], errors: &mut Errors) -> Option<Ident> {
     let listed = words.iter().map(|word| format!("{word:?}")).collect::<Vec<_>>().join(" or ");
     let text = string(expr, &listed, errors)?;
-    let word = text.value();
+    let word = text.value().to_lowercase();
     if !words.contains(&word.as_str()) {
-        let meant = suggest::nearest(&word.to_lowercase(), words).map(|word| format!("did you mean {word:?}? "));
+        let meant = suggest::nearest(&word, words).map(|word| format!("did you mean {word:?}? "));
         errors.at(text, format!("{}write {listed}", meant.unwrap_or_default()));
         return None;
     }

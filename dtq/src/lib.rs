@@ -136,8 +136,8 @@ pub use dtq_runtime::registry;
 ///   argument is a [`FailedTask`].
 /// - `inline`: a workflow that awaits the task runs it [itself](Flow#inline-steps), for one write. Takes no value.
 /// - `concurrency`: the concurrency limit across all workers. Takes 1 or more.
-/// - `rate`: the rate limit across all workers (GCRA), per `s`, `m`, `h` or `d`. Takes a rate such as `"100/m"`.
-/// - `burst`: the burst size of the rate limit. Takes 1 or more. Default: the starts allowed in 100 ms, at least 1.
+/// - `rate`: the rate limit across all workers (GCRA). Takes a rate such as `"100/m"` or `"100/15min, burst 5"`.
+/// - `burst`: the burst size of the only rate. Takes 1 or more. Default: the starts allowed in 100 ms, at least 1.
 /// - `group`: the group key; the groups of a task are served round-robin. Takes a template over the arguments, such as
 ///   `"{tenant}"`.
 /// - `group_concurrency`: the concurrency limit of each group. Takes 1 or more.
@@ -197,7 +197,7 @@ pub use dtq_macros::policy;
 /// - `rate`: how often its tasks may start, such as `"100/m"`. Default: no limit.
 /// - `group_concurrency`, `group_rate`: the same for each group, counted for all its tasks together; those with a group
 ///   then cannot have limits of their own. Default: no limit.
-/// - `burst`: the burst size of both rates. Default: as for a task.
+/// - `burst`: the burst size of the only rate. With two rates, write `"100/m, burst 5"`. Default: as for a task.
 /// - `max_depth`: how many tasks may wait before an enqueue fails with [`EnqueueError::QueueFull`]. Default: no limit.
 ///
 /// Use the constant as the `queue` of a task or of a call. The workers of that queue store the limits, and restore them

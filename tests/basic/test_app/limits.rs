@@ -49,6 +49,19 @@ async fn calls_declared(flow: &Flow) -> Result<usize, TaskError> {
     Ok(flow.run(only_declared::enqueue(Secret::new("abc".into()))).await?)
 }
 
+const METERED: dtq::QueueDef = dtq::queue!(name = "metered", rate = "1/Min, burst 3", group_rate = "1/day, burst 5000");
+
+#[dtq::task(queue = METERED, group = "{tenant}")]
+async fn metered(tenant: u32) -> u32 {
+    tenant
+}
+
+#[dtq::test]
+async fn the_burst_of_a_group_is_not_that_of_its_queue(t: &TestApp) {
+    metered::enqueue_many([7; 10]).await.unwrap();
+    assert_eq!(t.drain().await.results::<metered>(), [7; 3]);
+}
+
 #[dtq::test]
 async fn an_ordered_group_waits_for_a_retry_and_a_crash(t: &TestApp) {
     ordered_event::enqueue_many([(7, 1), (7, 2), (7, 3)]).await.unwrap();

@@ -47,9 +47,8 @@ pub(crate) async fn step_of_tenant(flow: &Flow, tenant: u64) -> Result<u32, Task
 #[dtq::task(
     queue = "groups",
     group = "{tenant}",
-    group_rate = "20/s",
-    rate = "50/s",
-    burst = 3,
+    group_rate = "20/s, burst 3",
+    rate = "50/s, burst 3",
     max_attempts = 2,
     backoff = fixed("1ms")
 )]

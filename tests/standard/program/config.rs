@@ -101,8 +101,9 @@ fn an_unknown_name_or_a_bad_value_stops_the_start() {
         ("tasks.keyed", "max_attempts = \"8\"", "write the number of attempts"),
         ("tasks.keyed", "priority = 300", "from 0 (lowest) to 9"),
         ("tasks.keyed", "timeout = 30", "write a duration"),
-        ("tasks.keyed", "timeout = \"5M\"", "the units are d, h, m, s and ms"),
-        ("tasks.keyed", "rate = \"100/m, 20\"", "write a rate"),
+        ("tasks.keyed", "timeout = \"5M\"", "minutes or months"),
+        ("tasks.keyed", "rate = \"100/parsec\"", "write a rate"),
+        ("tasks.keyed", "burst = 5\nrate = \"100/m, burst 20\"", "a burst belongs to one rate"),
         ("tasks.keyed", "ttl = \"0s\"", "from 1 ms to a century"),
         ("tasks.keyed", "backoff = 'linear(step = \"2h\", cap = \"1h\")'", "`cap` is shorter"),
         ("tasks.keyed", "burst = 5", "it requires a rate limit"),
@@ -118,6 +119,7 @@ fn an_unknown_name_or_a_bad_value_stops_the_start() {
         ("tasks.chore", "missed = \"skip\"", "it requires a schedule"),
         ("queue-limits.default", "max_depth = 0", "write 1 or more"),
         ("queue-limits.default", "burst = 2", "it requires a rate limit"),
+        ("queue-limits.default", "burst = 5000\nrate = \"60/m\"\ngroup_rate = \"5000/d\"", "belongs to one rate"),
     ] {
         for command in ["worker", "tasks"] {
             let ended = refused(&format!("[{table}]\n{line}"), &[], &[command]);

@@ -170,7 +170,7 @@ pub(crate) async fn grouped(
 }
 
 /// `checks/rates.rs` has the same limits.
-#[dtq::task(queue = "limited", group = "{customer}", group_rate = "5/s", rate = "20/s", burst = 2)]
+#[dtq::task(queue = "limited", group = "{customer}", group_rate = "5/s, burst 2", rate = "20/s, burst 2")]
 pub(crate) async fn rated(
     ctx: &Context,
     #[state] ledger: &Ledger,

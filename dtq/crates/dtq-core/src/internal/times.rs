@@ -2,6 +2,8 @@
 
 use std::time::{Duration, SystemTime};
 
+pub use dtq_syntax::duration::parse as duration;
+
 use crate::types::Timestamp;
 
 /// The start or the end of a time range: an instant, or an age that counts back from the time of the store.
@@ -64,22 +66,6 @@ impl std::fmt::Display for TimeBound {
 /// Formats a duration as [`duration`] reads it, such as `1h30m`.
 pub fn format_duration(time: Duration) -> String {
     humantime::format_duration(time).to_string().replace(' ', "")
-}
-
-/// Parses a duration such as `30s`, `10m` or `1h30m`.
-pub fn duration(text: &str) -> Result<Duration, String> {
-    // humantime panics on some sums near the longest duration. Texts within these limits stay below it.
-    if text.len() > 64 || text.split(char::is_alphabetic).any(|number| number.trim().len() > 10) {
-        return Err("it is too long: write a shorter duration, such as 30s, 10m or 1h30m".into());
-    }
-    humantime::parse_duration(text).map_err(|_| {
-        let bare = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-        if bare {
-            format!("it has no unit: write {text}s for seconds, or {text}m for minutes")
-        } else {
-            "write a duration with units, such as 30s, 10m or 1h30m".into()
-        }
-    })
 }
 
 /// Parses an RFC 3339 instant, which must have a UTC offset.
@@ -162,6 +148,13 @@ mod tests {
             assert!(rfc3339(&format!("2026-05-01T08:00:00{zone}")).is_err(), "{zone}");
         }
         rfc3339("1970-01-01T00:00:00+01:00").unwrap_err();
+    }
+
+    #[test]
+    fn a_formatted_duration_reads_back() {
+        for time in [Duration::ZERO, Duration::from_secs(90_061), Duration::new(100_000_000, 1_001_001)] {
+            assert_eq!(duration(&format_duration(time)), Ok(time));
+        }
     }
 
     #[test]

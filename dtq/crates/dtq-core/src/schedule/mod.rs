@@ -109,7 +109,7 @@ impl Recurrence {
         let shown = || expression.chars().take(60).collect();
         let cron = Cron::parse(expression).map_err(|problem| RecurrenceError::Cron { expression: shown(), problem })?;
         let found = Zone::find(zone).map_err(RecurrenceError::Zone)?;
-        let timing = Timing::Cron { expression: expression.trim().to_owned(), zone: zone.to_owned() };
+        let timing = Timing::Cron { expression: expression.trim().to_owned(), zone: found.name().to_owned() };
         Ok(Self { timing, kind: Kind::Cron(Box::new((cron, found))) })
     }
 

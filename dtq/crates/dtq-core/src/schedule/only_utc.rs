@@ -7,11 +7,15 @@ pub(super) struct Zone;
 
 impl Zone {
     pub(super) fn find(name: &str) -> Result<Self, String> {
-        if name == "UTC" {
+        if name.eq_ignore_ascii_case("UTC") {
             return Ok(Self);
         }
         let shown: String = name.chars().take(60).collect();
         Err(format!("{shown:?} is not \"UTC\": this program was built without dtq's `time-zones` feature"))
+    }
+
+    pub(super) fn name(&self) -> &'static str {
+        "UTC"
     }
 
     pub(super) fn offset(&self, _at: i64) -> i64 {

@@ -206,8 +206,15 @@ mod zones {
     }
 
     #[test]
+    fn a_zone_has_one_stored_name_in_any_case() {
+        for (typed, name) in [("utc", "UTC"), ("europe/berlin", "Europe/Berlin")] {
+            assert_eq!(recurrence("0 3 * * *", typed).timing(), recurrence("0 3 * * *", name).timing());
+        }
+    }
+
+    #[test]
     fn unknown_zones_are_rejected_with_a_suggestion() {
-        for (name, meant) in [("Europe/Berln", "Europe/Berlin"), ("europe/berlin", "Europe/Berlin"), ("Mars", "IANA")] {
+        for (name, meant) in [("Europe/Berln", "Europe/Berlin"), ("Mars", "IANA")] {
             let error = Recurrence::cron("* * * * *", name).unwrap_err().to_string();
             assert!(error.contains(meant), "{error}");
         }

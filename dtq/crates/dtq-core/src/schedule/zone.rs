@@ -23,23 +23,24 @@ static NAMES: LazyLock<Vec<String>> = LazyLock::new(|| {
 pub(super) struct Zone(TimeZone);
 
 impl Zone {
-    /// Finds a zone by name. Returns a description of the problem if the name is unknown.
+    /// Finds a zone by its name in any case. Returns a description of the problem if the name is unknown.
     pub(super) fn find(name: &str) -> Result<Self, String> {
-        // The database ignores case. Accept only the exact name, because it is stored.
         if let Ok(zone) = DATABASE.get(name)
-            && zone.iana_name() == Some(name)
+            && zone.iana_name().is_some()
         {
             return Ok(Self(zone));
         }
 
-        let mut suggestion = names().find(|known| known.eq_ignore_ascii_case(name));
-        if suggestion.is_none() && name.len() <= MAX_NAME_LEN {
-            suggestion = suggest::nearest(name, &names().collect::<Vec<_>>());
-        }
+        let suggestion = suggest::nearest(name, &names().collect::<Vec<_>>());
         let suggestion = suggestion.map(|suggestion| format!("; did you mean {suggestion:?}?")).unwrap_or_default();
         // Do not show a long invalid name in full.
         let shown: String = name.chars().take(MAX_NAME_LEN).collect();
         Err(format!("{shown:?} is not an IANA time zone name such as \"Europe/Berlin\"{suggestion}"))
+    }
+
+    /// Returns the name as the database spells it.
+    pub(super) fn name(&self) -> &str {
+        self.0.iana_name().unwrap_or_default()
     }
 
     /// Returns local time minus UTC at a time, in seconds.

@@ -101,7 +101,7 @@ impl FromStr for Backoff {
 }
 
 fn parse(text: &str) -> Option<Backoff> {
-    let duration = |text: &str| parse_millis(text.trim().trim_matches('"')).map(Duration::from_millis);
+    let duration = |text: &str| parse_millis(text.trim().trim_matches('"')).ok().map(Duration::from_millis);
     let (form, arguments) = text.strip_suffix(')').map_or(Some((text, "")), |text| text.split_once('('))?;
     let first_name = match form.trim() {
         "fixed" => return duration(arguments).map(Backoff::Fixed),

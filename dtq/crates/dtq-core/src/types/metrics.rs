@@ -113,7 +113,7 @@ impl FromStr for SeriesSpan {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let span = Self::ALL.iter().copied().find(|span| span.as_str() == text);
+        let span = Self::ALL.iter().copied().find(|span| span.as_str().eq_ignore_ascii_case(text));
         span.ok_or_else(|| format!("{text:?} is not a valid time span: write 1h, 8h, 1d or 7d"))
     }
 }

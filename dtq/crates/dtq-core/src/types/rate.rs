@@ -10,6 +10,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use dtq_syntax::duration::parse_rate;
+
 use super::timestamp::Timestamp;
 
 /// A rate limit: how many tasks may start per period, across all workers.
@@ -181,40 +183,23 @@ pub struct RateUsage {
 impl fmt::Display for Rate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { starts, seconds, burst } = *self;
-        match PERIODS.iter().find(|(_, period)| *period == seconds) {
-            Some((name, _)) => write!(f, "{starts}/{name}")?,
-            None => write!(f, "{starts} in {seconds} s")?,
+        match PERIODS.iter().rfind(|(_, period)| seconds.is_multiple_of(*period)).unwrap_or(&PERIODS[0]) {
+            (name, period) if seconds == *period => write!(f, "{starts}/{name}")?,
+            (name, period) => write!(f, "{starts}/{}{name}", seconds / period)?,
         }
         if burst == Self::new(starts, seconds).burst { Ok(()) } else { write!(f, ", burst {burst}") }
     }
 }
 
-/// Parses `100/m`, optionally with a burst: `100/m,5`.
+/// Parses a rate such as `100/m`, `100/15min` or `100/m, burst 5`.
 impl FromStr for Rate {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        parse_rate(text)
-            .ok_or_else(|| format!("{text:?} is not a rate: write a number per s, m, h or d, such as 100/m"))
+        let (starts, seconds, burst) = parse_rate(text)
+            .ok_or_else(|| format!("{text:?} is not a rate: write a rate such as 100/m, 100/15min or 5/s"))?;
+        let rate = Self::new(starts, seconds);
+        Ok(burst.map_or(rate, |burst| rate.burst(burst)))
     }
-}
-
-fn parse_rate(text: &str) -> Option<Rate> {
-    let (rate, burst) = match text.split_once(',') {
-        Some((rate, burst)) => (rate, Some(burst)),
-        None => (text, None),
-    };
-    let (starts, period) = rate.split_once('/')?;
-    let (_, seconds) = PERIODS.iter().find(|(name, _)| *name == period.trim())?;
-    let mut rate = Rate::new(parse_positive(starts)?, *seconds);
-    if let Some(burst) = burst {
-        rate = rate.burst(parse_positive(burst)?);
-    }
-    Some(rate)
-}
-
-fn parse_positive(text: &str) -> Option<u32> {
-    let number: u32 = text.trim().parse().ok()?;
-    if number == 0 { None } else { Some(number) }
 }
 
 #[cfg(test)]
@@ -227,12 +212,16 @@ mod tests {
             ("100/m", "100/m", [100, 60, 1]),
             ("1000/s", "1000/s", [1000, 1, 100]),
             ("10/h, 3", "10/h, burst 3", [10, 3600, 3]),
+            ("100/min", "100/m", [100, 60, 1]),
+            ("100 / Hour", "100/h", [100, 3600, 1]),
+            ("100/15m, Burst 7", "100/15m, burst 7", [100, 900, 7]),
+            ("5/week", "5/7d", [5, 604_800, 1]),
         ] {
             let rate: Rate = text.parse().unwrap();
             assert_eq!((rate.to_string().as_str(), rate.parts()), (shown, parts));
-            assert_eq!(Rate::of_parts(parts), rate);
+            assert_eq!((Rate::of_parts(parts), shown.parse()), (rate, Ok(rate)));
         }
-        for wrong in ["", "100", "0/s", "5/w", "-1/s", "5/s,0"] {
+        for wrong in ["", "100", "0/s", "5/M", "5/0s", "5/500ms", "5/", "-1/s", "5/s,0"] {
             assert!(wrong.parse::<Rate>().unwrap_err().contains("such as 100/m"), "{wrong}");
         }
     }

@@ -164,7 +164,7 @@ impl FromStr for ErrorKind {
         let known = || Self::ALL.map(Self::as_str).join(", ");
         Self::ALL
             .into_iter()
-            .find(|kind| kind.as_str() == text.replace('-', "_"))
+            .find(|kind| kind.as_str().eq_ignore_ascii_case(&text.replace('-', "_")))
             .ok_or_else(|| format!("{text:?} is not an error kind; the kinds are {}", known()))
     }
 }

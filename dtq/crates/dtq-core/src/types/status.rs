@@ -123,7 +123,7 @@ impl FromStr for Status {
         let known = || Self::ALL.map(Self::as_str).join(", ");
         Self::ALL
             .into_iter()
-            .find(|status| status.as_str() == text.replace('-', "_"))
+            .find(|status| status.as_str().eq_ignore_ascii_case(&text.replace('-', "_")))
             .ok_or_else(|| format!("{text:?} is not a status; the statuses are {}", known()))
     }
 }

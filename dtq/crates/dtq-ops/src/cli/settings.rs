@@ -84,7 +84,7 @@ impl Sources {
 
     pub(super) fn log_format(&self, flag: Option<String>) -> Result<LogFormat, String> {
         let Some(found) = self.pick("log-format", flag)? else { return Ok(LogFormat::Text) };
-        match found.value.as_str() {
+        match found.value.to_lowercase().as_str() {
             "text" => Ok(LogFormat::Text),
             "json" => Ok(LogFormat::Json),
             other => Err(format!("log-format (from {}): {other:?} is neither text nor json", found.source)),

@@ -51,7 +51,7 @@ impl FromStr for Role {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let role = Self::ALL.into_iter().find(|role| role.as_str() == text);
+        let role = Self::ALL.into_iter().find(|role| role.as_str().eq_ignore_ascii_case(text));
         role.ok_or_else(|| format!("{text:?} is not a role: use read, submit or operate"))
     }
 }

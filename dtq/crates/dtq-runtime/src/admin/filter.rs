@@ -197,7 +197,7 @@ fn parse_task_name(name: &str) -> Result<String, String> {
 }
 
 fn parse_statuses(name: &str) -> Result<Vec<Status>, String> {
-    match name {
+    match name.to_lowercase().as_str() {
         "unfinished" => Ok(Status::UNFINISHED.to_vec()),
         "backlog" => Ok(Status::BACKLOG.to_vec()),
         _ => Ok(vec![name.parse()?]),

@@ -153,7 +153,10 @@ const OPTIONS: &[NamedOption] = &[
     }),
     NamedOption::new("timeout", ValueKind::Duration, "The time limit of each attempt, or none", |call, value| {
         let text = text(value)?;
-        set(&mut call.timeout, if text == "none" { Limit::Unlimited } else { Limit::AtMost(duration(&text)?) })
+        set(
+            &mut call.timeout,
+            if text.eq_ignore_ascii_case("none") { Limit::Unlimited } else { Limit::AtMost(duration(&text)?) },
+        )
     }),
     NamedOption::new("retention", ValueKind::Duration, "How long the finished task is kept", |call, value| {
         set(&mut call.retention, duration(&text(value)?)?)
@@ -260,7 +263,8 @@ fn set_keep(call: &mut Overrides, value: Value) -> Result<(), String> {
 }
 
 fn set_attempts(call: &mut Overrides, value: Value) -> Result<(), String> {
-    let attempts = if value == "unlimited" { Ok(UNLIMITED_ATTEMPTS) } else { decode(value) };
+    let is_unlimited = value.as_str().is_some_and(|text| text.eq_ignore_ascii_case("unlimited"));
+    let attempts = if is_unlimited { Ok(UNLIMITED_ATTEMPTS) } else { decode(value) };
     set(&mut call.max_attempts, attempts.map_err(|_| "write a whole number, or unlimited")?)
 }
 

@@ -148,7 +148,7 @@ pub struct TaskDef {
     pub concurrency: Option<u32>,
     /// The rate limit in its queue, across all workers.
     pub rate: Option<Rate>,
-    /// The burst size, see [`Rate::burst`].
+    /// The burst size of its only rate, see [`Rate::burst`].
     pub burst: Option<u32>,
     /// The template of the group.
     pub group: Option<&'static str>,

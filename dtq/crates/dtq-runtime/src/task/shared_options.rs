@@ -37,7 +37,7 @@ pub struct QueueDef {
     pub group_concurrency: Option<u32>,
     /// How often tasks of one group may start, whatever their names are.
     pub group_rate: Option<Rate>,
-    /// The burst size of both rates, see [`Rate::burst`].
+    /// The burst size of its only rate, see [`Rate::burst`].
     pub burst: Option<u32>,
 }
 

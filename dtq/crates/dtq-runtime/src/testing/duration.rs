@@ -27,7 +27,7 @@ impl IntoDuration for &str {
     #[allow(clippy::panic, reason = "a test fails by panicking")]
     fn into_duration(self) -> Duration {
         // A closure would hide the test's line from the panic.
-        match humantime::parse_duration(self) {
+        match dtq_core::internal::times::duration(self) {
             Ok(duration) => duration,
             Err(error) => panic!("{self:?} is not a duration such as \"30s\" or \"1h30m\": {error}"),
         }

@@ -36,6 +36,7 @@ pub(in crate::cli) enum StoreCommand {
     /// Print the SQL of the outbox and inbox tables, for transactions in a database that is not the store
     OutboxSchema {
         /// The application's database
+        #[arg(ignore_case = true)]
         database: DatabaseKind,
     },
     /// Let a new SQLite or Redis store take the place of a lost one, as the owner of its outbox

@@ -221,7 +221,8 @@ fn change<T, E: de::Error>(value: Value, expected: &str, parse: fn(&Value) -> Op
     if value.is_null() {
         return Ok(Some(None));
     }
-    let limit = if value == "none" { Some(Limit::Unlimited) } else { parse(&value).map(Limit::AtMost) };
+    let is_none = value.as_str().is_some_and(|text| text.eq_ignore_ascii_case("none"));
+    let limit = if is_none { Some(Limit::Unlimited) } else { parse(&value).map(Limit::AtMost) };
     let limit = limit.ok_or_else(|| E::custom(format!("expected {expected}, \"none\" or null")))?;
     Ok(Some(Some(limit)))
 }

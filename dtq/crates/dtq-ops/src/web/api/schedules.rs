@@ -338,6 +338,6 @@ impl TimingFields {
 
 fn one_of<T: Copy, const N: usize>(text: &str, all: [T; N], name: fn(T) -> &'static str) -> Result<T, String> {
     all.into_iter()
-        .find(|value| name(*value) == text)
+        .find(|value| name(*value).eq_ignore_ascii_case(text))
         .ok_or_else(|| format!("expected one of {}", suggest::list(&all.map(name))))
 }

@@ -6,14 +6,13 @@
 use std::time::Duration;
 
 use dtq_core::internal::duration;
-use dtq_core::types::{MissedRunPolicy, OverlapPolicy};
+use dtq_core::types::{MissedRunPolicy, OverlapPolicy, Rate};
 
 use crate::task::definition::TaskDef;
 use crate::task::shared_options::{QueueDef, conflict_with_queue, constant_conflict};
 
 const CENTURY: Duration = Duration::from_millis(duration::CENTURY);
 const NOT_ZERO: &str = "write 1 or more";
-const NEEDS_RATE: &str = "it requires a rate limit: add `rate`";
 
 /// Returns why the value of an option is invalid for any task.
 pub(super) fn invalid_value(option: &str, def: &TaskDef) -> Option<String> {
@@ -56,7 +55,7 @@ pub(super) fn conflict(option: &str, def: &TaskDef) -> Option<String> {
         }
         "group_concurrency" | "group_rate" if def.group.is_none() => "it requires a `group` in the attribute",
         "group_concurrency" if def.ordered.is_some() => "an ordered group runs one task at a time: remove this option",
-        "burst" if def.rate.is_none() && def.group_rate.is_none() => NEEDS_RATE,
+        _ if let Some(problem) = burst_conflict(option, def.burst, [def.rate, def.group_rate]) => problem,
         "dead_letter" if def.ordered.is_some() => constant_conflict(def)?,
         _ if is_limit => conflict_with_queue(def)?,
         _ => return None,
@@ -97,5 +96,18 @@ pub(super) fn invalid_queue_value(option: &str, queue: &QueueDef) -> Option<Stri
 }
 
 pub(super) fn queue_conflict(option: &str, queue: &QueueDef) -> Option<String> {
-    (option == "burst" && queue.rate.or(queue.group_rate).is_none()).then(|| NEEDS_RATE.to_owned())
+    burst_conflict(option, queue.burst, [queue.rate, queue.group_rate]).map(str::to_owned)
+}
+
+/// Returns why `burst` does not belong to exactly one rate.
+fn burst_conflict(option: &str, burst: Option<u32>, rates: [Option<Rate>; 2]) -> Option<&'static str> {
+    burst.filter(|_| matches!(option, "burst" | "rate" | "group_rate"))?;
+    let has_own_burst = |rate: Rate| rate != Rate::new(rate.parts()[0], rate.parts()[1]);
+    match rates {
+        [None, None] => (option == "burst").then_some("it requires a rate limit: add `rate`"),
+        [Some(rate), None] | [None, Some(rate)] if !has_own_burst(rate) => None,
+        _ => Some(
+            "a burst belongs to one rate: set `burst = \"none\"`, and write it in that rate, as in \"100/m, burst 10\"",
+        ),
+    }
 }

@@ -26,10 +26,10 @@ const OF_TASK: &[Setter<TaskConfig>] = &[
     ("dead_letter", |task, value| Ok(task.dead_letter(value.as_bool().ok_or("write true or false")?))),
     ("concurrency", |task, value| Ok(task.concurrency(or_none(value, number)?))),
     ("rate", |task, value| Ok(task.rate(or_none(value, rate)?))),
-    ("burst", |task, value| Ok(task.burst(number(value)?))),
+    ("burst", |task, value| Ok(task.burst(or_none(value, number)?))),
     ("group_concurrency", |task, value| Ok(task.group_concurrency(or_none(value, number)?))),
     ("group_rate", |task, value| Ok(task.group_rate(or_none(value, rate)?))),
-    ("cron", |task, value| Ok(task.cron(Some(text(value)?).filter(|cron| *cron != "none")))),
+    ("cron", |task, value| Ok(task.cron(Some(text(value)?).filter(|_| !is_word(value, "none"))))),
     ("tz", |task, value| Ok(task.tz(text(value)?))),
     ("every", |task, value| Ok(task.every(or_none(value, duration)?))),
     ("missed", |task, value| Ok(task.missed(one_of(value, &MissedRunPolicy::ALL, MissedRunPolicy::as_str)?))),
@@ -41,7 +41,7 @@ const OF_QUEUE: &[Setter<QueueConfig>] = &[
     ("rate", |queue, value| Ok(queue.rate(or_none(value, rate)?))),
     ("group_concurrency", |queue, value| Ok(queue.group_concurrency(or_none(value, number)?))),
     ("group_rate", |queue, value| Ok(queue.group_rate(or_none(value, rate)?))),
-    ("burst", |queue, value| Ok(queue.burst(number(value)?))),
+    ("burst", |queue, value| Ok(queue.burst(or_none(value, number)?))),
     ("max_depth", |queue, value| Ok(queue.max_depth(or_none(value, number)?))),
 ];
 
@@ -107,28 +107,30 @@ fn number(value: &Value) -> Result<u32, String> {
 }
 
 fn attempts(value: &Value) -> Result<u32, String> {
-    if value.as_str() == Some("unlimited") {
+    if is_word(value, "unlimited") {
         return Ok(UNLIMITED_ATTEMPTS);
     }
     number(value).map_err(|_| "write the number of attempts, or \"unlimited\"".to_owned())
 }
 
 fn duration(value: &Value) -> Result<Duration, String> {
-    let millis = value.as_str().and_then(parse_millis).map(Duration::from_millis);
-    millis
-        .ok_or_else(|| "write a duration such as \"30s\", up to a century; the units are d, h, m, s and ms".to_owned())
+    parse_millis(value.as_str().ok_or("write a duration in quotes, such as \"30s\"")?).map(Duration::from_millis)
 }
 
 fn rate(value: &Value) -> Result<Rate, String> {
-    value.as_str().filter(|rate| !rate.contains(',')).ok_or("write a rate such as \"100/m\"")?.parse()
+    value.as_str().ok_or("write a rate such as \"100/m\"")?.parse()
 }
 
 fn or_none<T>(value: &Value, parse: fn(&Value) -> Result<T, String>) -> Result<Option<T>, String> {
-    if value.as_str() == Some("none") { Ok(None) } else { parse(value).map(Some) }
+    if is_word(value, "none") { Ok(None) } else { parse(value).map(Some) }
+}
+
+fn is_word(value: &Value, word: &str) -> bool {
+    value.as_str().is_some_and(|text| text.eq_ignore_ascii_case(word))
 }
 
 fn one_of<T: Copy>(value: &Value, all: &[T], name: fn(T) -> &'static str) -> Result<T, String> {
     let word = text(value)?;
-    let found = all.iter().copied().find(|&one| name(one) == word);
+    let found = all.iter().copied().find(|&one| is_word(value, name(one)));
     found.ok_or_else(|| suggest::hint(word, &Vec::from_iter(all.iter().copied().map(name))))
 }

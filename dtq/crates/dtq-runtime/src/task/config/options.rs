@@ -138,11 +138,11 @@ impl TaskConfig {
         self.set("rate", or_none(rate), move |def| def.rate = rate)
     }
 
-    /// Sets the burst size of `rate` and `group_rate`. As in the attribute, it takes precedence over that of a
-    /// [`Rate`].
+    /// Sets or removes the burst size of the task's only rate. With both `rate` and `group_rate`, use [`Rate::burst`].
     #[track_caller]
-    pub fn burst(&mut self, tasks: u32) -> &mut Self {
-        self.set("burst", tasks.to_string(), move |def| def.burst = Some(tasks))
+    pub fn burst(&mut self, tasks: impl Into<Option<u32>>) -> &mut Self {
+        let tasks = tasks.into();
+        self.set("burst", or_none(tasks), move |def| def.burst = tasks)
     }
 
     /// Sets how many tasks of each group may run at once.
@@ -248,10 +248,11 @@ impl QueueConfig {
         self
     }
 
-    /// Sets the burst size of `rate` and `group_rate`.
+    /// Sets or removes the burst size of the queue's only rate. With both `rate` and `group_rate`, use [`Rate::burst`].
     #[track_caller]
-    pub fn burst(&mut self, tasks: u32) -> &mut Self {
-        self.0.set("burst", tasks.to_string(), move |queue| queue.burst = Some(tasks));
+    pub fn burst(&mut self, tasks: impl Into<Option<u32>>) -> &mut Self {
+        let tasks = tasks.into();
+        self.0.set("burst", or_none(tasks), move |queue| queue.burst = tasks);
         self
     }
 

@@ -62,7 +62,7 @@ pub(in crate::cli) struct Limits {
 }
 
 fn limit(text: &str) -> Result<Limit, String> {
-    match text {
+    match text.to_lowercase().as_str() {
         "none" => Ok(Limit::Unlimited),
         number => number.parse().map(Limit::AtMost).map_err(|_| "expected a whole number, `none` or `declared`".into()),
     }
@@ -72,7 +72,7 @@ fn limit(text: &str) -> Result<Limit, String> {
 type Change = Option<Limit>;
 
 fn change(text: &str) -> Result<Change, String> {
-    if text == "declared" { Ok(None) } else { limit(text).map(Some) }
+    if text.eq_ignore_ascii_case("declared") { Ok(None) } else { limit(text).map(Some) }
 }
 
 fn task_limit(text: &str) -> Result<(String, Option<Limit>), String> {
@@ -83,10 +83,10 @@ fn task_limit(text: &str) -> Result<(String, Option<Limit>), String> {
 /// Parses a rate and its task name. The name is empty for the rate of the whole queue.
 fn task_rate(text: &str) -> Result<(String, Option<Limit<Rate>>), String> {
     let (name, rate) = text.split_once('=').unwrap_or(("", text));
-    let rate = match rate {
+    let rate = match rate.to_lowercase().as_str() {
         "declared" => None,
         "none" => Some(Limit::Unlimited),
-        rate => Some(Limit::AtMost(rate.parse()?)),
+        _ => Some(Limit::AtMost(rate.parse()?)),
     };
     Ok((name.to_owned(), rate))
 }

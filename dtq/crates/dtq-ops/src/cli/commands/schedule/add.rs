@@ -46,12 +46,12 @@ pub(in crate::cli) struct ScheduleArgs {
 
     /// What to do about runs that were missed because no worker was running: skip them, enqueue one task, or one task
     /// for each; `once` for a new schedule
-    #[arg(long, value_parser = one_of(MissedRunPolicy::ALL, MissedRunPolicy::as_str))]
+    #[arg(long, ignore_case = true, value_parser = one_of(MissedRunPolicy::ALL, MissedRunPolicy::as_str))]
     missed: Option<MissedRunPolicy>,
 
     /// What to do when a run is due and the previous task is not finished: enqueue a task anyway, or skip the run;
     /// `skip` for a new schedule
-    #[arg(long, value_parser = one_of(OverlapPolicy::ALL, OverlapPolicy::as_str))]
+    #[arg(long, ignore_case = true, value_parser = one_of(OverlapPolicy::ALL, OverlapPolicy::as_str))]
     overlap: Option<OverlapPolicy>,
 
     /// The reason, for the audit log
@@ -68,7 +68,9 @@ fn one_of<T: Copy + Send + Sync + 'static, const N: usize>(
     all: [T; N],
     name: fn(T) -> &'static str,
 ) -> impl TypedValueParser<Value = T> {
-    let find = move |text: String| all.into_iter().find(|policy| name(*policy) == text).ok_or("unknown policy");
+    let find = move |text: String| {
+        all.into_iter().find(|policy| text.eq_ignore_ascii_case(name(*policy))).ok_or("unknown policy")
+    };
     PossibleValuesParser::new(all.map(name)).try_map(find)
 }
 
