@@ -140,8 +140,9 @@ pub use dtq_runtime::registry;
 /// - `burst`: the burst size of the only rate. Takes 1 or more. Default: the starts allowed in 100 ms, at least 1.
 /// - `group`: the group key; the groups of a task are served round-robin. Takes a template over the arguments, such as
 ///   `"{tenant}"`.
-/// - `group_concurrency`: the concurrency limit of each group. Takes 1 or more.
-/// - `group_rate`: the rate limit of each group. Takes a rate such as `"5/s"`.
+/// - `group_concurrency`: the concurrency limit of each group, for this function alone. Takes 1 or more. For one limit
+///   on several functions, put it on their [`queue!`].
+/// - `group_rate`: the rate limit of each group, for this function alone. Takes a rate such as `"5/s"`.
 /// - `ordered`: each task of a group starts only after the previous one has finished. Takes no value, or
 ///   `(on_dead_letter = "release"` or `"hold")`.
 /// - `batch`: the function takes many tasks at once: the argument marked `#[each]` is a `Vec`. Takes
