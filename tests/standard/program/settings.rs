@@ -279,3 +279,38 @@ fn values_have_one_grammar_in_the_file_and_in_flags() {
 async fn the_log_format_may_have_capitals() {
     assert!(start_line(None, &[("DTQ_LOG_FORMAT", "JSON")], &[]).await.starts_with('{'));
 }
+
+#[test]
+fn a_file_may_have_a_byte_order_mark_and_is_read_only_up_to_a_limit() {
+    let dir = temp_dir();
+    std::fs::write(dir.path().join("marked"), "\u{feff}{\"n\": 1}\r\n").unwrap();
+    std::fs::File::create(dir.path().join("large")).unwrap().set_len(17 << 20).unwrap();
+    let app = |arguments: &[&str], input: &str| {
+        let input = std::fs::File::open(dir.path().join(input)).unwrap();
+        run(Program::command(arguments).current_dir(dir.path()).stdin(input))
+    };
+    for ended in
+        [app(&["enqueue", "quick", "--payload-file", "marked"], "large"), app(&["enqueue", "quick", "-"], "marked")]
+    {
+        assert_eq!(ended.code, Some(0), "{ended:?}");
+    }
+    for ended in [
+        app(&["enqueue", "quick", "--payload-file", "large"], "marked"),
+        app(&["enqueue", "quick", "-"], "large"),
+        app(&["--config", "large", "status"], "marked"),
+    ] {
+        assert!(ended.code == Some(2) && ended.err.contains("exceeds the limit of 16 MiB"), "{ended:?}");
+    }
+}
+
+#[test]
+fn an_error_shortens_and_escapes_the_input_that_it_repeats() {
+    let long = "x".repeat(100_000);
+    for arguments in
+        [&["--concurrency", &long][..], &["list", "--limit", &long], &["get", "a\nforged\u{9b}2J"], &[&long]]
+    {
+        let ended = run(&mut Program::command(arguments));
+        assert!(ended.code == Some(2) && (1..5000).contains(&ended.err.len()), "{:?} {}", ended.code, ended.err.len());
+        assert!(!ended.err.contains("\nforged") && !ended.err.contains('\u{9b}'), "{ended:?}");
+    }
+}

@@ -89,3 +89,15 @@ on_all_stores!(
     each_route_needs_one_of_its_roles,
     another_site_cannot_write_or_read,
 );
+
+#[tokio::test]
+async fn an_error_shortens_and_escapes_the_input_that_it_repeats() {
+    let w = World::sqlite().await;
+    let api = Api::new(&w).await;
+    let long = "x".repeat(1_000_000);
+    for body in [json!({ "task": "a", "priority": long }), json!({ &long: 1 }), json!({ "a\n\u{9b}": 1 })] {
+        let response = api.send("POST /tasks", &OPERATOR, &body.to_string()).await;
+        assert!(response.status == 422 && response.text.len() < 5000, "{} {}", response.status, response.text.len());
+        assert!(!response.body["detail"].as_str().unwrap().contains(char::is_control), "{response:?}");
+    }
+}

@@ -20,6 +20,7 @@ pub mod simulation;
 pub mod simulation;
 pub mod times;
 
+use std::io::{self, Read};
 use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
@@ -39,6 +40,16 @@ pub fn sorted_distinct<T: Ord>(items: impl IntoIterator<Item = T>) -> Vec<T> {
 /// Returns true if a host name or an IP address, without brackets, means the loopback interface.
 pub fn is_loopback(host: &str) -> bool {
     host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
+}
+
+/// Reads a file of settings, arguments or a password, without its byte order mark. Stops with an error after 16 MiB.
+pub fn read_text(file: impl Read) -> io::Result<String> {
+    const LIMIT: usize = 16 << 20;
+    let mut bytes = Vec::new();
+    if file.take(LIMIT as u64 + 1).read_to_end(&mut bytes)? > LIMIT {
+        return Err(io::Error::other("it exceeds the limit of 16 MiB"));
+    }
+    io::read_to_string(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes))
 }
 
 /// Locks a mutex. Ignores poisoning, because no code panics in the middle of a change.

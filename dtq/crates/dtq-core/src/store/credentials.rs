@@ -67,7 +67,8 @@ impl CredentialsProvider {
 /// option of the URL that names the file.
 pub fn from_file(option: &'static str, path: &str) -> Result<CredentialsProvider, String> {
     let path = std::path::absolute(path).unwrap_or_else(|_| PathBuf::from(path));
-    let read = move || match std::fs::read_to_string(&path).as_deref().map(|text| text.trim_end_matches(['\r', '\n'])) {
+    let content = |path: &PathBuf| std::fs::File::open(path).and_then(crate::internal::read_text);
+    let read = move || match content(&path).as_deref().map(|text| text.trim_end_matches(['\r', '\n'])) {
         Ok("") => Err(format!("its {option} {} is empty: put the password in it", path.display())),
         Ok(password) => Ok(Credentials::password(password)),
         Err(error) => Err(format!("its {option} {} cannot be read: {error}", path.display())),

@@ -28,6 +28,7 @@ mod worker;
 use std::process::ExitCode;
 
 use args::{Command, ProgramArgs, ServeCommand, ToolArgs, WorkerArgs, command_line};
+use clap::error::{ContextKind, ContextValue};
 use clap::{ArgMatches, FromArgMatches};
 use commands::SessionCommand;
 use dtq_core::internal::boxed_local;
@@ -49,6 +50,8 @@ use settings::Settings;
 use store_settings::StoreSettings;
 use tokio::runtime::{Builder, Runtime};
 use web::Web;
+
+use crate::text::error_line;
 
 /// Creates the client for a URL.
 pub type Connect = fn(&str) -> Result<Client, dtq_core::store::StoreError>;
@@ -94,7 +97,21 @@ fn parse_with(name: &'static str, flags: OwnFlags) -> CliResult<Parsed> {
 
 fn matches_or_exit(command_line: &mut clap::Command) -> ArgMatches {
     let matches = command_line.try_get_matches_from_mut(std::env::args_os());
-    matches.unwrap_or_else(|error| help::suggest_nested(command_line, error).exit())
+    matches.unwrap_or_else(|error| exit_with(help::suggest_nested(command_line, error)))
+}
+
+/// Like [`clap::Error::exit`], which would repeat an invalid argument whole and unescaped.
+fn exit_with(mut error: clap::Error) -> ! {
+    if !error.use_stderr() {
+        error.exit();
+    }
+    for kind in [ContextKind::InvalidValue, ContextKind::InvalidArg, ContextKind::InvalidSubcommand] {
+        if let Some(ContextValue::String(text)) = error.get(kind) {
+            error.insert(kind, ContextValue::String(error_line(text)));
+        }
+    }
+    error.to_string().lines().for_each(|line| note(&error_line(line)));
+    std::process::exit(error.exit_code())
 }
 
 /// A program with tasks.
@@ -118,7 +135,7 @@ pub fn tool() -> ExitCode {
 fn finish(program: &str, ended: CliResult<ExitCode>) -> ExitCode {
     ended.unwrap_or_else(|failure| {
         for line in failure.message.lines() {
-            note(&format!("{program}: {line}"));
+            note(&format!("{program}: {}", error_line(line)));
         }
         ExitCode::from(failure.code)
     })

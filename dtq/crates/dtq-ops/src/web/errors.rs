@@ -13,6 +13,7 @@ use dtq_runtime::workflow::SignalError;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::text::error_line;
 use crate::web::submission::{StoreFailure, SubmitError};
 
 /// When a client should repeat a request that may succeed later, in seconds.
@@ -95,7 +96,7 @@ pub(super) struct Extensions {
 
 impl HttpError {
     pub(super) fn new(status: StatusCode, detail: impl Into<String>) -> Self {
-        Self { status, detail: detail.into(), pointer: None, extensions: Box::default() }
+        Self { status, detail: error_line(&detail.into()), pointer: None, extensions: Box::default() }
     }
 
     /// Sets further fields of the response.
@@ -106,7 +107,7 @@ impl HttpError {
 
     /// Names the field of the body that contains the problem. Further calls name the fields around it.
     pub(super) fn at(mut self, field: &str) -> Self {
-        let field = field.replace('~', "~0").replace('/', "~1");
+        let field = error_line(field).replace('~', "~0").replace('/', "~1");
         self.pointer = Some(format!("/{field}{}", self.pointer.unwrap_or_default()));
         self
     }

@@ -8,9 +8,13 @@
 -- contracts.sql lists the settings and the locks.
 
 -- Raises an error, unless the message is NULL. So `reject('prefix' || problem)` does nothing if there is no problem.
+-- A message may repeat any input, so it becomes one short line, as with `error_line` in Rust.
 CREATE FUNCTION reject(_message text) RETURNS void LANGUAGE plpgsql STRICT AS $$
 BEGIN
-    RAISE invalid_parameter_value USING MESSAGE = _message;
+    IF length(_message) > 2000 THEN
+        _message := left(_message, 400) || ' [cut] ' || right(_message, 400);
+    END IF;
+    RAISE invalid_parameter_value USING MESSAGE = regexp_replace(_message, '[[:cntrl:]]', '?', 'g');
 END $$;
 
 -- Only the name is set if the queue does not exist yet. Creating it would make other transactions wait for this one.

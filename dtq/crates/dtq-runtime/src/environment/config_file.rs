@@ -67,7 +67,7 @@ impl ConfigFile {
     /// Returns an error when the file cannot be read or contains unknown settings.
     pub fn read(named: Option<&Path>) -> Result<(Self, PathBuf), String> {
         let path = named.unwrap_or(Path::new(FILE)).to_path_buf();
-        let text = match std::fs::read_to_string(&path) {
+        let text = match std::fs::File::open(&path).and_then(dtq_core::internal::read_text) {
             Ok(text) => text,
             Err(error) if named.is_none() && error.kind() == std::io::ErrorKind::NotFound => {
                 return Ok((Self::default(), path));

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use dtq_core::internal::read_text;
 use dtq_core::types::{Delay, NewTask};
 use dtq_runtime::Client;
 use dtq_runtime::admin::enqueue_by_name::{CallError, EXAMPLE, NamedCall, unknown_task_hint};
@@ -102,8 +103,8 @@ impl CallArgs {
     /// Returns the arguments, from the command line, a file or standard input.
     fn payload(&self) -> CliResult<String> {
         let (read, source) = match &self.payload_file {
-            Some(path) => (std::fs::read_to_string(path), path.display().to_string()),
-            None if self.payload == "-" => (std::io::read_to_string(std::io::stdin()), "standard input".to_owned()),
+            Some(path) => (std::fs::File::open(path).and_then(read_text), path.display().to_string()),
+            None if self.payload == "-" => (read_text(std::io::stdin()), "standard input".to_owned()),
             None => return Ok(self.payload.clone()),
         };
         let text =
