@@ -237,3 +237,42 @@ async fn each_part_has_its_own_grant_and_outlasts_an_upgrade() {
     shop.run(&format!("{use_all}; COMMIT"));
     assert_eq!(t.drain().await.results::<order>(), [1]);
 }
+
+#[tokio::test]
+async fn the_limits_are_those_of_the_other_interfaces() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    let workflow = order::enqueue(1).await?;
+    let id = workflow.id();
+    let error = |call: &str| {
+        let error = f.sql.try_run(&format!("SELECT {call}")).err()?;
+        Some(error.as_db_error().unwrap().message().to_owned())
+    };
+    let enqueue = |data: &str| format!(r#"enqueue('stores_data', '{{"data":{data}}}')"#);
+    let signal = |value: &str| format!("signal('other', '{value}', id => '{id}')");
+
+    // Postgres writes a space after each comma. The spaces and the escaped quotes within strings do count.
+    let strings = |count| serde_json::to_string(&vec!["\" "; count]).unwrap();
+    let nested = |levels| "[".repeat(levels) + &"]".repeat(levels);
+    for call in [enqueue(&strings(174_000)), enqueue(&nested(127)), signal(&strings(10_900)), signal(&nested(127))] {
+        assert_eq!(error(&call), None);
+    }
+    for (call, words) in [
+        (enqueue(&strings(175_000)), "exceeds 1048576 bytes"),
+        (signal(&strings(11_000)), "exceeds 65536 bytes"),
+        (enqueue(&nested(128)), "more than 127 levels"),
+        (signal(&nested(128)), "more than 127 levels"),
+    ] {
+        assert_has(error(&call).unwrap(), words);
+    }
+
+    let unknown = error("enqueue(chr(10) || repeat('x', 1000000))").unwrap();
+    assert!(unknown.len() < 1000 && !unknown.contains('\n') && unknown.contains("check its name"), "{unknown}");
+
+    f.sql.run(&format!("SELECT cancel('{id}', reason => repeat('é', 3000))"));
+    let reason = workflow.record().await?.unwrap().last_failure().unwrap().message.clone();
+    assert_eq!(reason, "é".repeat(2045) + " [cut]");
+    Ok(())
+}
+
+#[dtq::task]
+async fn stores_data(_data: Value) {}

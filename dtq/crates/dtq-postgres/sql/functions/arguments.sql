@@ -43,7 +43,7 @@ BEGIN
     PERFORM reject(_prefix || CASE
         WHEN jsonb_typeof(_given) IS DISTINCT FROM 'object' THEN
             'the arguments must be a JSON object, with a field for each'
-        ELSE json_error(_given, _max_payload) END);
+        ELSE json_error(_given, _max_payload, _outer_levels => 1) END);
     PERFORM reject(format('%sunknown argument %s; the task takes %s',
                           _prefix, to_json(name), _definition -> 'arguments'))
     FROM jsonb_object_keys(_given) AS name
@@ -72,12 +72,22 @@ BEGIN
     END LOOP;
 END $$;
 
+-- Returns the size of JSON without the spaces that Postgres writes between its values, as other callers send it. Without
+-- escaped quotes, the parts at odd positions between quotes are outside of strings.
+CREATE FUNCTION compact_size(_json text) RETURNS bigint IMMUTABLE
+RETURN (SELECT octet_length(_json) - sum(length(part) - length(replace(part, ' ', '')))
+        FROM string_to_table(replace(replace(_json, repeat(chr(92), 2), ''), chr(92) || '"', ''), '"')
+             WITH ORDINALITY AS parts (part, place)
+        WHERE place % 2 = 1);
+
 -- Returns why arguments or a signal cannot be stored, or NULL if they can. See `stored_secrets::reject` and
--- `codec::MAX_DEPTH`.
-CREATE FUNCTION json_error(_value jsonb, _max_bytes int) RETURNS text IMMUTABLE
-RETURN CASE WHEN octet_length(_value::text) > _max_bytes THEN
+-- `codec::MAX_DEPTH`. The object around the arguments is an outer level, which does not count.
+CREATE FUNCTION json_error(_value jsonb, _max_bytes int, _outer_levels int) RETURNS text IMMUTABLE
+RETURN CASE WHEN octet_length(_value::text) > _max_bytes AND compact_size(_value::text) > _max_bytes THEN
                 format('the JSON exceeds %s bytes; store the data in a table, and pass its id', _max_bytes)
-            WHEN _value @? 'strict $.**{120}' THEN 'the JSON is nested 120 levels deep; flatten it'
+            WHEN _value @? format('strict $.**{%s} ? (@.type() == "array" || @.type() == "object")',
+                                  127 + _outer_levels)::jsonpath THEN
+                'the JSON is nested more than 127 levels deep; flatten it'
             WHEN _value @? '$.**."$secret"' OR _value @? '$.**."$serde_json::private::RawValue"' THEN
                 'the JSON has a reserved field such as "$secret"; rename it'
        END;

@@ -226,9 +226,17 @@ CREATE FUNCTION cancel(
 AS $$
 DECLARE
     _request @schema@.requests;
-    _reason pg_catalog.text := left(coalesce(reason, ''), 1000);
+    _reason pg_catalog.text := coalesce(reason, '');
     _target pg_catalog.text := concat_ws(' ', id, 'task:' || task, 'key:' || key, 'group:' || group_name);
 BEGIN
+    -- Like `cut` in record.rs.
+    IF octet_length(_reason) > 4096 THEN
+        _reason := left(_reason, 4090);
+        WHILE octet_length(_reason) > 4090 LOOP
+            _reason := left(_reason, -1);
+        END LOOP;
+        _reason := _reason || ' [cut]';
+    END IF;
     FOR _request IN SELECT * FROM requests_for('cancel', id, task, key, group_name) LOOP
         -- The statuses up to `running` are the unfinished ones.
         _request.body := jsonb_build_object(
@@ -252,8 +260,9 @@ DECLARE
     _value pg_catalog.jsonb := coalesce(nullif(concat(value), ''), 'null');
     _refusal pg_catalog.jsonb;
 BEGIN
-    PERFORM reject(_prefix || CASE WHEN octet_length(name) BETWEEN 1 AND 256 THEN json_error(_value, 64 << 10)
-                                   ELSE 'its name must be 1 to 256 bytes long' END);
+    PERFORM reject(_prefix || CASE
+        WHEN octet_length(name) BETWEEN 1 AND 256 THEN json_error(_value, 64 << 10, _outer_levels => 0)
+        ELSE 'its name must be 1 to 256 bytes long' END);
     FOR _request IN SELECT * FROM requests_for('signal', id, task, key, _group => NULL) LOOP
         _request.payload := convert_to(format('{"signal":{"name":%s,"value":%s}}', to_json(name), _value), 'UTF8');
         _refusal := submit_action(begin_request(_request.queue), _request) -> 'signal';
