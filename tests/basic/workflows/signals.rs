@@ -203,6 +203,19 @@ async fn an_ordinary_task_refuses_signals(w: &World) {
     worker.stop().await;
 }
 
+async fn an_awaited_signal_is_accepted_behind_a_thousand_others(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let handle = flow_approval::enqueue().on(&fixture.client).await.unwrap();
+    let misspelled = || handle.signal(Signal::new("approve"), "ann");
+    futures_util::future::try_join_all((0..1000).map(|_| misspelled())).await.unwrap();
+    let worker = fixture.worker().await;
+    waits_for(&handle, "signal approved").await;
+    assert!(matches!(misspelled().await, Err(SignalError::TooManyUnread { .. })));
+    handle.signal(APPROVED, "bob".into()).await.unwrap();
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), "approved by bob");
+    worker.stop().await;
+}
+
 async fn signals_are_bounded_and_errors_say_why(w: &World) {
     let fixture = WorkerFixture::new(w);
     let handle = flow_reader::enqueue().on(&fixture.client).await.unwrap();
@@ -332,6 +345,7 @@ on_all_stores! {
     a_dead_letter_keeps_signals_for_its_requeue,
     an_ordinary_task_refuses_signals,
     signals_are_bounded_and_errors_say_why,
+    an_awaited_signal_is_accepted_behind_a_thousand_others,
 }
 
 #[cfg(feature = "standard")]

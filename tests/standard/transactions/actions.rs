@@ -215,3 +215,17 @@ async fn a_thousand_signals_by_key_are_accepted() -> anyhow::Result<()> {
     assert!(format!("{:?}", f.sql.try_run(signal)).contains("1000 unread signals"));
     Ok(())
 }
+
+#[tokio::test]
+async fn an_awaited_signal_is_accepted_behind_a_thousand_others() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    order::enqueue(1).await?;
+    let signal = |name: &str| format!("SELECT signal('{name}', '7', task => 'order', key => 'order-1')");
+    f.sql.run(&format!("{} FROM generate_series(1, 1000)", signal("payed")));
+    order::by_key("order-1").await?.unwrap().record().await?;
+    let _ = f.drain().await;
+    assert!(format!("{:?}", f.sql.try_run(&signal("payed"))).contains("1000 unread signals"));
+    f.sql.run(&signal("paid"));
+    assert_eq!(f.drain().await.results::<order>(), [7]);
+    Ok(())
+}

@@ -12,7 +12,8 @@ use super::errors::Result;
 use super::tasks::Settlement;
 use crate::types::{Failure, Lease, NewTask, QueueName, Status, TaskId, Timestamp};
 
-/// The maximum number of signals that a workflow may have left unread.
+/// The maximum number of signals that a workflow may have left unread. For a signal that a suspended workflow
+/// [waits for](Suspension::waits_for) the limit is twice as high, so that signals with other names cannot lock it out.
 pub const MAX_UNREAD_SIGNALS: u64 = 1000;
 
 /// The maximum number of steps that may wait for one task because it owns their key. They all end in one transition.

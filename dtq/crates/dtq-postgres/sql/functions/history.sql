@@ -151,9 +151,16 @@ RETURN _task.status <= 'running' AND (workflow_of(_task.id)).is_closed IS NOT TR
     OR is_dead_letter(_task)
        AND (_task.failures[cardinality(_task.failures)] ->> 'kind' IN ('cleanup', 'undone')) IS NOT TRUE;
 
--- `_pending` counts the signals that are still in `requests`.
-CREATE FUNCTION has_too_many_signals(_workflow bigint, _pending bigint DEFAULT 0) RETURNS boolean STABLE
-RETURN (SELECT coalesce(signals - handled_signals, 0) + _pending >= max_unread_signals() FROM workflow_of(_workflow));
+-- See `MAX_UNREAD_SIGNALS`. `_pending` counts the signals that are still in `requests`. The name is parsed without the
+-- value, which `jsonb` may be unable to hold.
+CREATE FUNCTION has_too_many_signals(_workflow bigint, _entry bytea, _pending bigint) RETURNS boolean STABLE
+RETURN (SELECT CASE (coalesce(signals - handled_signals, 0) + _pending) / max_unread_signals()
+                   WHEN 0 THEN false
+                   WHEN 1 THEN strpos(concat(', ', waits_for, ','), concat(', signal ',
+                       (split_part(convert_from(_entry, 'UTF8'), ',"value":', 1) || '}}')::jsonb #>> '{signal,name}',
+                       ',')) = 0
+                   ELSE true END
+        FROM workflow_of(_workflow));
 
 CREATE FUNCTION append_signal(_task tasks, _entry bytea) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
@@ -176,7 +183,7 @@ BEGIN
         RETURN '"not_found"';
     ELSIF NOT accepts_signals(_task) THEN
         RETURN jsonb_build_object('finished', _task.status);
-    ELSIF has_too_many_signals(_task.id) THEN
+    ELSIF has_too_many_signals(_task.id, _entry, _pending => 0) THEN
         RETURN '"too_many"';
     END IF;
     PERFORM append_signal(_task, _entry), add_receipt(_queue.id, _token, released_receipt_retention());

@@ -124,7 +124,8 @@ BEGIN
         WHEN NOT coalesce((_requested.body -> 'workflow')::boolean, _task.workflow) AND EXISTS (
             SELECT FROM definitions WHERE name = coalesce(_requested.body ->> 'name', _task.name)
                                       AND definition::jsonb -> 'workflow' = 'false') THEN '"not_a_workflow"'
-        WHEN has_too_many_signals(coalesce(id_of(_requested.task), _task.id), _pending) THEN '"too_many"' END;
+        WHEN has_too_many_signals(coalesce(id_of(_requested.task), _task.id), _signal.payload, _pending) THEN
+            '"too_many"' END;
     RETURN jsonb_build_object('signal', _refusal, 'id', coalesce(_requested.task, _task.public_id))
     WHERE _refusal IS NOT NULL;
 END $$;

@@ -2,7 +2,7 @@
 -- which creates the current ones right afterwards.
 
 DROP FUNCTION IF EXISTS differing_calls;
-DROP FUNCTION IF EXISTS json_error(jsonb, int);
+DROP FUNCTION IF EXISTS json_error(jsonb, int), has_too_many_signals(bigint, bigint);
 
 -- A dead letter that holds its group or owes a cleanup no longer expires. This is no step of its own, because only the
 -- new functions can tell it from the others. See `lasting_offset`.

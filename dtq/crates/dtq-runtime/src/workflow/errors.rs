@@ -61,7 +61,7 @@ pub enum SignalError {
         /// The task.
         id: TaskId,
     },
-    /// The workflow has 1,000 unread signals.
+    /// The workflow has 1,000 unread signals, and is not waiting for this one.
     #[error(
         "the signal was not sent: workflow {id} has {MAX_UNREAD_SIGNALS} unread signals; check that it is running and \
          that it waits for signals with these names"

@@ -232,7 +232,7 @@ impl Client {
     ///
     /// - [`SignalError::Finished`] or [`SignalError::NotFound`] if the workflow has ended or is unknown.
     /// - [`SignalError::NotAWorkflow`] if its workers define the task as an ordinary one.
-    /// - [`SignalError::TooManyUnread`] if the workflow has 1,000 unread signals.
+    /// - [`SignalError::TooManyUnread`] if the workflow has 1,000 unread signals, and is not waiting for this one.
     /// - [`SignalError::Invalid`] if the name is invalid, or the value cannot be encoded in 64 KiB of JSON.
     /// - [`SignalError::Store`] if the store fails.
     pub fn signal<T: Serialize>(&self, workflow: &TaskId, signal: Signal<T>, value: T) -> SignalCall<T> {

@@ -180,7 +180,12 @@ pub(super) fn signal(txn: &mut Txn<'_>, workflow: &TaskId, name: &str, value: &R
     if (head.status.is_terminal() || counters.is_closed) && !is_resumable_dead_letter {
         return Ok(SignalOutcome::Finished(head.status));
     }
-    if counters.signals.saturating_sub(counters.handled) >= MAX_UNREAD_SIGNALS {
+    let unread = counters.signals.saturating_sub(counters.handled);
+    let is_awaited = || {
+        let sql = "SELECT 1 FROM workflows WHERE task = ?1 AND instr(', ' || waits || ',', ', signal ' || ?2 || ',')";
+        queue_txn.conn.exists(sql, params![head.seq, name]).map(|is_listed| is_listed && head.flags.is_suspended())
+    };
+    if unread >= MAX_UNREAD_SIGNALS && (unread >= 2 * MAX_UNREAD_SIGNALS || !is_awaited()?) {
         return Ok(SignalOutcome::TooMany);
     }
 

@@ -33,8 +33,8 @@ impl<T: Transport> WorkflowStore for T {
 
     async fn signal(&self, SignalRequest { workflow, id, name, value }: SignalRequest) -> Result<SignalOutcome> {
         let mut request = Request { is_replicated: true, ..Request::in_queue("signal", workflow.queue()) };
-        let entry = request.attach(encode_entry(&HistoryEntry::Signal { name, value }));
-        let request = request.with(json!({ "workflow": workflow, "id": id, "entry": entry }));
+        let entry = request.attach(encode_entry(&HistoryEntry::Signal { name: name.clone(), value }));
+        let request = request.with(json!({ "workflow": workflow, "id": id, "name": name, "entry": entry }));
         self.send(request).await?.read("the outcome", Fields::parse)
     }
 

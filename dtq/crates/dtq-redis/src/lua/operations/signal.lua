@@ -1,5 +1,5 @@
 -- signal.lua: sends a signal to a workflow.
--- Request  workflow, id (a random text that identifies the call), entry (attached, for the history)
+-- Request  workflow, id (a random text that identifies the call), name, entry (attached, for the history)
 -- Reply    see `send`
 
 local flags = require('flags')
@@ -18,13 +18,14 @@ local function is_resumable_dead_letter(task)
 end
 
 -- Sends a signal to a task, which may be nil. `entry`: the entry for its history. Returns a `SignalOutcome`.
-local function send(q, task, entry)
+local function send(q, task, name, entry)
   if not task then return 'not_found' end
   if task.ended and not is_resumable_dead_letter(task) then return { finished = task.status } end
   local counters = workflows.keys(q, task.id)
   local sent, handled, closed = unpack(redis.call('HMGET', counters, 'signals', 'handled', 'closed'))
   if closed == '1' and not task.ended then return { finished = task.status } end
-  if (sent or 0) - (handled or 0) >= workflows.MAX_UNREAD_SIGNALS then return 'too_many' end
+  local is_awaited = string.find(', ' .. (task.record.suspended or '') .. ',', ', signal ' .. name .. ',', 1, true)
+  if (sent or 0) - (handled or 0) >= workflows.MAX_UNREAD_SIGNALS * (is_awaited and 2 or 1) then return 'too_many' end
 
   workflows.mark(q, task, flags.WORKFLOW_KEYS)
   redis.call('HINCRBY', counters, 'signals', 1)
@@ -39,7 +40,7 @@ return protocol.operation(function(q, request, attachments)
   -- PEXPIRE instead of EXISTS, because a repeated call must write. See ../protocol.lua.
   if redis.call('PEXPIRE', sent, DEDUPLICATION_TTL) == 1 then return 'stored' end
 
-  local outcome = send(q, tasks.find(q, queue.local_id(request.workflow)), attachments[request.entry])
+  local outcome = send(q, tasks.find(q, queue.local_id(request.workflow)), request.name, attachments[request.entry])
   if outcome == 'stored' then redis.call('SET', sent, 1, 'PX', DEDUPLICATION_TTL) end
   queue.close(q)
   return outcome

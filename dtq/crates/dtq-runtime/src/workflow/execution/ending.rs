@@ -148,14 +148,17 @@ impl Execution {
     /// Names the first of the awaited steps and signals.
     fn waits_for(&self) -> String {
         const SHOWN: usize = 5;
+        const MAX_LISTED: usize = 100;
         let names = self.mailbox.awaited().filter_map(|recorded| match &recorded.command {
             Command::Step(invocation) => Some(("", invocation.name())),
             Command::Signal(name) => Some(("signal ", name.as_str())),
             _ => None,
         });
-        let shown: Vec<_> = names.take(SHOWN).map(|(kind, name)| format!("{kind}{name}")).collect();
+        // The store looks up signals in this list, see `MAX_UNREAD_SIGNALS`.
+        let shown = names.enumerate().filter(|(index, (kind, _))| *index < SHOWN || !kind.is_empty());
+        let shown: Vec<_> = shown.take(MAX_LISTED).map(|(_, (kind, name))| format!("{kind}{name}")).collect();
         let others = self.mailbox.count_awaited_messages() - shown.len();
-        if others == 0 { shown.join(", ") } else { format!("{} and {others} more", shown.join(", ")) }
+        if others == 0 { shown.join(", ") } else { format!("{}, and {others} more", shown.join(", ")) }
     }
 }
 
