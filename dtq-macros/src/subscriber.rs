@@ -3,7 +3,7 @@
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{quote, quote_spanned};
 use syn::ext::IdentExt;
-use syn::{LitStr, Path, Signature};
+use syn::{Expr, ExprLit, Lit, LitStr, Path, Signature};
 
 use crate::entries::OptionTable;
 use crate::function::{self, Function, Input};
@@ -77,6 +77,11 @@ pub(crate) fn subscriber(args: TokenStream, item: TokenStream) -> TokenStream {
                         values::string(value, &wanted, &mut errors).map(|name| Source { key: &entry.key, form, name });
                 }
                 None if entry.key == "permanent_if" => permanent_if = options::permanent_if(value, &mut errors),
+                None if entry.key == "dead_letter"
+                    && let Expr::Lit(ExprLit { lit: Lit::Bool(keeps), .. }) = values::peel(value) =>
+                {
+                    def.extend(quote!(def.keeps_dead_letters = #keeps;));
+                }
                 None => def.extend(options::assign(entry, &private, &mut errors)),
             }
         }

@@ -42,16 +42,42 @@ async fn stream_over_the_cap_by_the_header_of_its_copies_writes_a_dead_letter_th
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn stream_over_the_cap_without_a_place_for_dead_letters_is_dropped_and_counted() {
+async fn every_source_keeps_an_undecodable_message_by_default() {
+    let idle = Duration::from_secs(60);
+    let forms = [SubscriptionForm::List, SubscriptionForm::Channel].map(|form| reading(form, KEY));
+    for def in [stream(), claiming(idle), reliable(idle)].into_iter().chain(forms) {
+        let fixture = SubscriberFixture::new();
+        let worker = fixture.worker(def).await;
+        if def.form.is_stream() {
+            fixture.append("undecodable");
+        } else if def.form.is_channel() {
+            let publish = || fixture.server.command::<u32>(&["PUBLISH", KEY, "undecodable"]);
+            eventually("the worker listens", async || (publish() == 1).then_some(())).await;
+        } else {
+            fixture.push("undecodable");
+        }
+        fixture.counts(&worker, |stats| stats.dead_lettered, 1).await;
+        let dead = if def.form.is_stream() {
+            fixture.entries("{orders}:dead:billing").concat()
+        } else {
+            fixture.list("{orders}:dead")
+        };
+        assert!(dead.concat().contains("dtq-kind"), "{}: {dead:?}", def.form);
+        assert!(worker.stop().await.drained);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stream_over_the_cap_without_dead_letters_is_dropped_and_counted() {
     let fixture = SubscriberFixture::new();
-    let worker = fixture.worker(options(stream())).await;
+    let worker = fixture.worker(with(options(stream()), |def| def.keeps_dead_letters = false)).await;
     fixture.append("error");
     fixture.handled("error #3").await;
     fixture.settled().await;
     fixture.counts(&worker, |stats| stats.dropped, 1).await;
     // A retry is counted when its reply arrives, which may be after the next attempt.
     fixture.counts(&worker, |stats| stats.retried, 2).await;
-    assert_eq!(worker.subscriber_stats()[0].dead_lettered, 0);
+    assert_eq!((worker.subscriber_stats()[0].dead_lettered, fixture.entries("{orders}:dead:billing").len()), (0, 0));
     assert!(worker.stop().await.drained);
 }
 

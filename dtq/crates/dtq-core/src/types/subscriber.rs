@@ -119,8 +119,11 @@ buildable!(
         pub timeout: Option<Duration>,
         /// The delay after an error, a panic or a timeout. A claiming subscription waits at least for `min_idle`.
         pub backoff: Backoff,
-        /// The stream, list or channel that receives dead letters. Without it, these messages are dropped.
+        /// The stream, list or channel that receives dead letters. The default is `{SOURCE}:dead:GROUP` for a stream,
+        /// and the list `{SOURCE}:dead` for any other source.
         pub dead_letter: Option<&'static str>,
+        /// False to drop the messages that fail permanently, as with `dead_letter = false`.
+        pub keeps_dead_letters: bool,
         /// Where a delayed retry waits. The default is the server, except for channels.
         pub delayed_retry: Option<DelayedRetry>,
         /// A key template. Messages with the same key are handled one after the other, in the order in which they
@@ -156,6 +159,24 @@ impl SubscriberDef {
         }
     }
 
+    /// Returns where dead letters go, or `None` if they are dropped.
+    #[doc(hidden)]
+    pub fn dead_letter_destination(&self) -> Option<String> {
+        let what = if self.form.is_stream() { format!("dead:{}", self.group) } else { "dead".to_owned() };
+        self.keeps_dead_letters.then(|| self.dead_letter.map_or_else(|| Self::beside(self.source, &what), Into::into))
+    }
+
+    /// Returns the name of a key in the slot of a source. That is its hash tag, unless the source contains one.
+    #[doc(hidden)]
+    pub fn beside(source: &str, what: &str) -> String {
+        let tag = source.split_once('{').and_then(|(_, rest)| rest.split_once('}'));
+        if tag.is_some_and(|(tag, _)| !tag.is_empty()) {
+            format!("{source}:{what}")
+        } else {
+            format!("{{{source}}}:{what}")
+        }
+    }
+
     /// Returns true if the subscriber would read messages that are sent to `to`.
     const fn reads(&self, to: &str) -> bool {
         match self.form {
@@ -188,6 +209,7 @@ pub const fn subscriber_def(name: &'static str, form: SubscriptionForm, source: 
             jitter: 0.2,
         },
         dead_letter: None,
+        keeps_dead_letters: true,
         delayed_retry: None,
         ordered_by: None,
         concurrency: None,

@@ -89,9 +89,9 @@ impl ListConsumer {
             Disposition::Later { delay, counted } => {
                 Some(Command::delay(delayed, message_format::delayed(&[copy(*counted)]), *delay))
             }
-            Disposition::Dead { kind, reason } => def.dead_letter.map(|list| {
+            Disposition::Dead { kind, reason } => def.dead_letter_destination().map(|list| {
                 Command::push(
-                    list,
+                    &list,
                     message_format::value(message, &message_format::dead(message, kind.as_str(), reason)),
                 )
             }),

@@ -12,8 +12,10 @@
 //!   Bounded by its concurrency. Written by reading; drained by settling, recovery and leaving.
 //! - `{orders}:consumers`: a zset with consumers of a reliable list by their latest heartbeat (ms). Bounded by live
 //!   consumers. Written by reading and renewal; drained by recovery and leaving.
+//! - `{orders}:dead:<group>` (stream), `{orders}:dead` (otherwise): a stream or a list with dead letters, unless the
+//!   subscriber names another place. Written by settling; drained by the user.
 
-use dtq_core::types::WorkerId;
+use dtq_core::types::{SubscriberDef, WorkerId};
 
 /// The prefix of the names of dtq's consumers. Other consumers are not changed.
 pub(super) const CONSUMER: &str = "dtq-";
@@ -25,41 +27,32 @@ pub(super) fn consumer(worker: &WorkerId) -> String {
 
 /// Returns the key of the delayed copies of a stream's group.
 pub(super) fn delayed_of_group(stream: &str, group: &str) -> String {
-    beside(stream, &format!("delayed:{group}"))
+    SubscriberDef::beside(stream, &format!("delayed:{group}"))
 }
 
 /// Returns the key of a group's repeated deliveries whose attempt has not ended.
 pub(super) fn unfinished(stream: &str, group: &str) -> String {
-    beside(stream, &format!("unfinished:{group}"))
+    SubscriberDef::beside(stream, &format!("unfinished:{group}"))
 }
 
 /// Returns the key of the delayed copies of a list.
 pub(super) fn delayed(list: &str) -> String {
-    beside(list, "delayed")
+    SubscriberDef::beside(list, "delayed")
 }
 
 /// Returns the prefix of a list's processing lists.
 pub(super) fn processing_of(list: &str) -> String {
-    beside(list, "processing:")
+    SubscriberDef::beside(list, "processing:")
 }
 
 /// Returns the prefix of the hashes with the unsettled deliveries of a list's consumers.
 pub(super) fn deliveries_of(list: &str) -> String {
-    beside(list, "deliveries:")
+    SubscriberDef::beside(list, "deliveries:")
 }
 
 /// Returns the key of a list's consumers.
 pub(super) fn consumers(list: &str) -> String {
-    beside(list, "consumers")
-}
-
-fn beside(key: &str, what: &str) -> String {
-    if has_tag(key) { format!("{key}:{what}") } else { format!("{{{key}}}:{what}") }
-}
-
-/// Returns true if the key contains a hash tag.
-fn has_tag(key: &str) -> bool {
-    key.split_once('{').and_then(|(_, rest)| rest.split_once('}')).is_some_and(|(tag, _)| !tag.is_empty())
+    SubscriberDef::beside(list, "consumers")
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use redis::aio::{AsyncPushSender, SendError};
 use redis::{PushInfo, PushKind, Value};
 use tokio::sync::mpsc;
 
+use super::commands::{self, Command, Fence};
 use super::message_format;
 use crate::connection::server::Connections;
 use crate::connection::socket::Connection;
@@ -158,10 +159,13 @@ impl Consumer for ChannelConsumer {
     async fn settle(&self, message: &Incoming, disposition: &Disposition) -> Result<AckOutcome> {
         match disposition {
             Disposition::Dead { kind, reason } => {
-                if let Some(channel) = self.def.dead_letter {
-                    let letter = message_format::value(message, &message_format::dead(message, kind.as_str(), reason));
-                    self.send(channel, &letter).await?;
+                let Some(to) = self.def.dead_letter_destination() else { return Ok(AckOutcome::Done) };
+                let letter = message_format::value(message, &message_format::dead(message, kind.as_str(), reason));
+                if self.def.dead_letter.is_none() {
+                    // A channel keeps nothing, so the default is a list.
+                    return commands::run(&self.connections, &Fence::None, &[Command::push(&to, letter)], &mut 0).await;
                 }
+                self.send(&to, &letter).await?;
             }
             Disposition::Retry => self.requeue(message, true).await?,
             Disposition::Later { counted, .. } => self.requeue(message, *counted).await?,

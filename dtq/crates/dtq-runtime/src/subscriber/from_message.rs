@@ -27,8 +27,7 @@ pub trait FromMessage: Sized {
 
 /// A subscriber's payload, decoded from JSON. It dereferences to `T`.
 ///
-/// A message that cannot be decoded is not retried. It goes to the subscriber's `dead_letter`, or is dropped if there
-/// is none.
+/// A message that cannot be decoded is not retried. It becomes a dead letter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Json<T>(pub T);
 

@@ -125,9 +125,9 @@ impl StreamConsumer {
                 let copy = self.copy(message, again(message, *counted));
                 Some(Command::delay(delayed, message_format::delayed(&copy), *delay))
             }
-            Disposition::Dead { kind, reason } => def.dead_letter.map(|stream| {
+            Disposition::Dead { kind, reason } => def.dead_letter_destination().map(|stream| {
                 Command::append(
-                    stream,
+                    &stream,
                     message_format::entry(def, message, &message_format::dead(message, kind.as_str(), reason)),
                 )
             }),

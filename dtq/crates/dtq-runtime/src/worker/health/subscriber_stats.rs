@@ -12,7 +12,7 @@ pub struct SubscriberStats {
     pub acked: u64,
     /// Attempts that were followed by a retry.
     pub retried: u64,
-    /// Dropped messages: by the handler, or because no `dead_letter` is set.
+    /// Dropped messages: by the handler, or because of `dead_letter = false`.
     pub dropped: u64,
     /// Messages that became dead letters.
     pub dead_lettered: u64,

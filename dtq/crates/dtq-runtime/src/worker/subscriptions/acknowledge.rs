@@ -104,7 +104,7 @@ async fn persist(subscription: &Subscription, message: &Incoming, sent: Sent<'_>
 
 fn record_settled(subscription: &Subscription, message: &Incoming, disposition: &Disposition) {
     let def = subscription.def();
-    count(&mut lock(&subscription.stats), disposition, def.dead_letter.is_some());
+    count(&mut lock(&subscription.stats), disposition, def.keeps_dead_letters);
 
     let subscriber = def.name;
     let source = &message.source;
@@ -113,19 +113,11 @@ fn record_settled(subscription: &Subscription, message: &Incoming, disposition: 
     match disposition {
         Disposition::Dead { kind, reason } => {
             let kind = kind.as_str();
-            match def.dead_letter {
+            match def.dead_letter_destination() {
                 Some(to) => {
                     tracing::error!(subscriber, source, id, attempt, kind, reason, to, "message dead-lettered");
                 }
-                None => tracing::error!(
-                    subscriber,
-                    source,
-                    id,
-                    attempt,
-                    kind,
-                    reason,
-                    "failed message dropped: no dead_letter is set"
-                ),
+                None => tracing::error!(subscriber, source, id, attempt, kind, reason, "failed message dropped"),
             }
         }
         Disposition::Release => {

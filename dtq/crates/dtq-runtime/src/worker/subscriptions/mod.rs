@@ -137,8 +137,9 @@ impl Running {
 
 /// Logs the start of a subscriber, and how it can lose messages.
 fn log_start(subscription: &Subscription, server: &str) {
-    let SubscriberDef { name, form, source, dead_letter, .. } = *subscription.def();
-    let dead_letter = dead_letter.unwrap_or("none: failed messages are dropped");
+    let SubscriberDef { name, form, source, .. } = *subscription.def();
+    let destination = subscription.def().dead_letter_destination();
+    let dead_letter = destination.as_deref().unwrap_or("none: failed messages are dropped");
     tracing::info!(subscriber = name, %form, source, server, dead_letter, "subscribed");
     if !form.acknowledges() {
         tracing::info!(subscriber = name, source, "the server removes messages when they are read: a crash loses them");
