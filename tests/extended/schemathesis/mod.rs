@@ -14,6 +14,7 @@ async fn schemathesis_finds_no_fault(w: &World) {
 
     let mut command = python("schemathesis");
     command.args(["-m", "schemathesis.cli", "--config-file"]).arg(config).args(["run", &document]);
+    command.args(["--header", &program.http_key().await]);
     stdout_of(command.env("TASK_ID", dead.to_string()).env("PYTHONHASHSEED", "0"));
 
     let actions = fixture.client.queue("default").audit(None, 1).await.unwrap();

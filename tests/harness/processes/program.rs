@@ -74,6 +74,15 @@ impl Program {
         line.split("http://").nth(1).unwrap().split('/').next().unwrap().to_owned()
     }
 
+    /// Waits until it serves HTTP, and returns the header with the key that it has generated.
+    pub async fn http_key(&self) -> String {
+        let link = eventually("the log has a link with a key", async || {
+            let log = self.log();
+            Some(log.split_once("/login?key=")?.1.get(.."dtq_".len() + 64)?.to_owned())
+        });
+        format!("Authorization: Bearer {}", link.await)
+    }
+
     /// The processor time it has used so far.
     #[cfg(not(target_os = "linux"))]
     pub fn cpu(&self) -> Duration {

@@ -63,7 +63,7 @@ async fn a_held_group_is_found_and_the_remedy_releases_it(w: &World) {
     let server = Program::start(Program::command(&["serve", "--listen", "127.0.0.1:0"]).env("DTQ_URL", &fixture.url));
     let address = server.http_address().await;
     for path in ["/overview", "/api/v1/doctor"] {
-        let body = dtq_tests::http::get(&address, path, &[]).await.text;
+        let body = dtq_tests::http::get(&address, path, &[&server.http_key().await]).await.text;
         assert!(body.contains(&format!("e2e_worker requeue {dead_letter}")), "{body}");
     }
     let limits = tidy(&fixture.stdout(&["queue", "limits", "default"]));
@@ -88,7 +88,7 @@ async fn a_backlog_behind_busy_threads_is_explained() {
     assert_eq!([advises(2, 2).await, advises(64, 3).await, advises(64, 2).await], [false, false, true]);
     assert!(fixture.stdout(&["status"]).contains("2 of 64, 2 of 2 threads"));
     let server = Program::start(Program::command(&["serve", "--listen", "127.0.0.1:0"]).env("DTQ_URL", &fixture.url));
-    let page = dtq_tests::http::get(&server.http_address().await, "/workers", &[]).await.text;
+    let page = dtq_tests::http::get(&server.http_address().await, "/workers", &[&server.http_key().await]).await.text;
     assert!(page.contains("all threads busy"), "{page}");
     fixture.client.queue("default").pause("").await.unwrap();
     assert!(!advises(64, 2).await);

@@ -154,16 +154,19 @@ async fn a_process_reports_its_messages_and_a_store_that_is_down() {
 async fn only_new_tasks_count_as_enqueued() {
     let program = Program::start(&mut Program::command(&LISTEN));
     let address = program.http_address().await;
+    let authorization = program.http_key().await;
     // Invented names must not take the label values of the program's own tasks.
     let invented: Vec<_> =
         (0..510).map(|n| json!({ "task": format!("t{n}"), "queue": format!("q{}", n % 210) })).collect();
     let batch = json!({ "tasks": invented }).to_string();
     assert_eq!(
-        http::send(&address, "POST /api/v1/tasks/batch", &["Content-Type: application/json"], &batch).await.status,
+        http::send(&address, "POST /api/v1/tasks/batch", &["Content-Type: application/json", &authorization], &batch)
+            .await
+            .status,
         202
     );
     for key in ["a", "a", "b"] {
-        let headers = ["Content-Type: application/json", &format!("Idempotency-Key: {key}")];
+        let headers = ["Content-Type: application/json", &authorization, &format!("Idempotency-Key: {key}")];
         http::send(&address, "POST /api/v1/tasks", &headers, r#"{"task": "quick", "payload": {"n": 1}}"#).await;
     }
     assert_eq!(sum(&scrape(&address, "/metrics").await, r#"dtq_enqueued_total{queue="default",task="quick"}"#), 2);

@@ -214,14 +214,14 @@ struct Worker {
 
 impl Worker {
     async fn get(&self, path: &str) -> http::Response {
-        let reply = http::get(&self.address, path, &[]).await;
+        let reply = http::get(&self.address, path, &[&self.program.http_key().await]).await;
         assert_no_leak(path, &reply.text);
         assert!(!reply.text.contains("$secret"), "{path} shows the stored form of a secret: {}", reply.text);
         reply
     }
 
     async fn post(&self, path: &str, body: &Value) -> http::Response {
-        let headers = ["Content-Type: application/json"];
+        let headers = ["Content-Type: application/json", &self.program.http_key().await];
         let reply = http::send(&self.address, &format!("POST {path}"), &headers, &body.to_string()).await;
         assert_no_leak(path, &reply.text);
         reply

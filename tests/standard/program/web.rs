@@ -134,7 +134,7 @@ async fn a_worker_answers_while_its_handlers_block_all_threads() {
     }
     eventually("a handler blocks", || async { (!program.file("reports").is_empty()).then_some(()) }).await;
     assert_eq!(http::get(&address, "/livez", &[]).await.status, 200);
-    assert_eq!(http::get(&address, "/api/v1/status", &[]).await.status, 200);
+    assert_eq!(http::get(&address, "/api/v1/status", &[&program.http_key().await]).await.status, 200);
 }
 
 #[tokio::test]
@@ -181,17 +181,38 @@ async fn metrics_count_the_attempts_of_the_process() {
 }
 
 #[tokio::test]
-async fn without_keys_only_names_of_this_machine_are_answered() {
+async fn without_keys_one_is_generated_and_its_link_signs_in() {
+    let program = Program::start(&mut Program::command(&["--listen", "127.0.0.1:0"]));
+    let (address, key) = (program.http_address().await, program.http_key().await);
+    http::await_status(&address, "/readyz", 200).await;
+    for (path, status) in [("/api/v1/tasks", 401), ("/workers", 303), ("/login", 200), ("/login?key=dtq_0", 403)] {
+        assert_eq!(http::get(&address, path, &[]).await.status, status, "{path}");
+    }
+    let enqueue = async |headers: &[&str]| {
+        http::send(&address, "POST /api/v1/tasks", headers, r#"{"task": "quick", "payload": {"n": 1}}"#).await.status
+    };
+    let json = "Content-Type: application/json";
+    assert_eq!([enqueue(&[json]).await, enqueue(&[json, &key]).await], [401, 202]);
+
+    let signed_in = http::get(&address, &format!("/login?key={}", key.rsplit(' ').next().unwrap()), &[]).await;
+    assert!(signed_in.status == 303 && signed_in.head.contains("location: overview"), "{signed_in:?}");
+    assert_eq!(http::get(&address, "/workers", &[&cookie_of(&signed_in)]).await.status, 200);
+}
+
+#[tokio::test]
+async fn without_keys_the_metrics_are_open_only_to_this_machine() {
     let program = Program::start(&mut Program::command(&["--listen", "127.0.0.1:0"]));
     let address = program.http_address().await;
-    assert_eq!(http::get(&address, "/api/v1/tasks", &["Host: attacker.example"]).await.status, 421);
+    assert_eq!(http::get(&address, "/metrics", &["Host: other.example"]).await.status, 401);
     for name in ["X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto", "X-Real-IP", "CF-Connecting-IP", "Via"] {
-        assert_eq!(http::get(&address, "/api/v1/tasks", &[&format!("{name}: 10.0.0.7")]).await.status, 421, "{name}");
+        assert_eq!(http::get(&address, "/metrics", &[&format!("{name}: 10.0.0.7")]).await.status, 401, "{name}");
     }
     let mut like_nginx = TcpStream::connect(&address).await.unwrap();
-    like_nginx.write_all(format!("GET /api/v1/tasks HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes()).await.unwrap();
-    http::read_until(&mut like_nginx, "421 Misdirected").await;
-    assert_eq!(http::get(&address, "/api/v1/tasks", &[&format!("Host: {address}")]).await.status, 200);
+    like_nginx.write_all(format!("GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes()).await.unwrap();
+    http::read_until(&mut like_nginx, "401 Unauthorized").await;
+    for path in ["/metrics", "/metrics/fleet"] {
+        assert_eq!(http::get(&address, path, &[&format!("Host: {address}")]).await.status, 200);
+    }
     assert_eq!(http::get(&address, "/livez", &["Host: 10.0.0.7"]).await.status, 200);
     let nothing = http::get(&address, "/nothing", &[]).await;
     assert_eq!((nothing.status, &nothing.body["title"]), (404, &"Not Found".into()));
@@ -211,6 +232,9 @@ async fn a_key_is_needed_where_keys_are_set() {
     let address = program.http_address().await.replace("0.0.0.0", "127.0.0.1");
     let key = format!("Authorization: Bearer {}", created.out.trim());
     assert_eq!(http::get(&address, "/api/v1/tasks", &[]).await.status, 401);
+    assert_eq!(http::get(&address, "/metrics", &[]).await.status, 401);
+    let link = http::get(&address, &format!("/login?key={}", created.out.trim()), &[]).await;
+    assert!(!link.head.contains("set-cookie"), "a lasting key does not work in a link: {link:?}");
     assert_eq!(http::get(&address, "/api/v1/tasks", &["Authorization: Bearer dtq_0"]).await.status, 401);
     assert_eq!(http::get(&address, "/api/v1/tasks", &[&key, "Host: any.example"]).await.status, 200);
     http::await_status(&address, "/readyz", 200).await;
@@ -280,7 +304,10 @@ async fn the_command_serve_needs_no_worker() {
     let program = Program::start_in(dir, &mut Program::command(&["--listen", "127.0.0.1:0", "serve"]));
     let address = program.http_address().await;
     assert_eq!(http::get(&address, "/readyz", &[]).await.status, 200);
-    assert_eq!(http::get(&address, "/api/v1/workers", &[]).await.body["items"], serde_json::json!([]));
+    assert_eq!(
+        http::get(&address, "/api/v1/workers", &[&program.http_key().await]).await.body["items"],
+        serde_json::json!([])
+    );
     program.signal("TERM");
     assert_eq!(program.exits().await.0, Some(0));
 }
@@ -291,8 +318,9 @@ async fn open_event_streams_end_when_the_worker_stops() {
     let address = program.http_address().await;
     http::await_status(&address, "/readyz", 200).await;
     let mut streams = Vec::new();
+    let key = program.http_key().await;
     for _ in 0..10 {
-        let mut stream = http::begin(&address, "GET /api/v1/events", &["Accept: text/event-stream"], "").await;
+        let mut stream = http::begin(&address, "GET /api/v1/events", &[&key, "Accept: text/event-stream"], "").await;
         http::read_until(&mut stream, "id: ").await;
         streams.push(stream);
     }

@@ -1,7 +1,6 @@
 //! Replaces `web.rs` in a program without the `web` feature.
 
 use std::convert::Infallible;
-use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use dtq_runtime::client::Client;
@@ -22,7 +21,7 @@ impl Web {
         missing(&format!("listen (from {})", settings.listen.source))
     }
 
-    pub(super) fn address(&self) -> SocketAddr {
+    pub(super) fn link(&self) -> String {
         match self.0 {}
     }
 

@@ -14,14 +14,14 @@ use super::error::{CliError, CliResult};
 use super::output::{Output, note};
 use super::settings::{Setting, WebSettings};
 use crate::text::shell;
-use crate::web::ReadinessSource;
 use crate::web::access::{Access, Authenticator, Key};
 use crate::web::server::Server;
+use crate::web::{ReadinessSource, Role};
 
 /// A socket that listens. The server answers after `start`.
 pub(super) struct Web {
     listener: TcpListener,
-    address: SocketAddr,
+    link: String,
     authenticator: Authenticator,
     label: String,
     program: &'static str,
@@ -35,9 +35,12 @@ impl Web {
         let address: SocketAddr = listen.value.parse().map_err(|_| {
             invalid(&format!("{:?} is not an address with a port, such as 127.0.0.1:8420 or [::]:8420", listen.value))
         })?;
-        let authenticator = match keys {
-            Some(found) => Authenticator::Keys(read_keys(found)?),
-            None if address.ip().is_loopback() => Authenticator::Loopback,
+        let (authenticator, page) = match keys {
+            Some(found) => (Authenticator::Keys(read_keys(found)?), String::new()),
+            None if address.ip().is_loopback() => {
+                let (key, secret) = Key::create(Access::new("", Role::Operate));
+                (Authenticator::Generated(key), format!("login?key={secret}"))
+            }
             None => {
                 let remedy = "listening on a non-loopback address requires an API key: create one with \
                               `serve key NAME --role read`";
@@ -46,13 +49,13 @@ impl Web {
         };
         let listener = TcpListener::bind(address).map_err(|error| invalid(&format!("{address}: {error}")))?;
         // The port 0 stands for any free one.
-        let address = listener.local_addr().unwrap_or(address);
-        Ok(Self { listener, address, authenticator, label: label.clone(), program })
+        let link = format!("http://{}/{page}", listener.local_addr().unwrap_or(address));
+        Ok(Self { listener, link, authenticator, label: label.clone(), program })
     }
 
-    /// Returns the address of the server.
-    pub(super) fn address(&self) -> SocketAddr {
-        self.address
+    /// Returns the link to the dashboard. It contains the key if that is a generated one.
+    pub(super) fn link(&self) -> String {
+        self.link.clone()
     }
 
     /// Starts the server of a worker. The caller sets `worker` once the worker has started.
@@ -68,7 +71,7 @@ impl Web {
     /// Runs the command `serve`, until a signal arrives.
     pub(super) async fn serve(self, client: Client) -> CliResult {
         let mut signals = Signals::listen().map_err(CliError::failure)?;
-        tracing::info!("dashboard and HTTP API on http://{}/", self.address);
+        tracing::info!("dashboard and HTTP API on {}", self.link);
         let _server = self.start_with(client.clone(), ReadinessSource::Store)?;
         tokio::select! {
             () = signals.next() => {}

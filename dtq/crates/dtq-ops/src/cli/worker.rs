@@ -49,7 +49,7 @@ fn work(
     let web = settings.web.as_ref().map(|web| Web::listen(program, web)).transpose()?;
     client.set_for_process();
     let observed = Arc::new(OnceLock::new());
-    let address = web.as_ref().map(Web::address);
+    let link = web.as_ref().map(Web::link);
     // The server answers probes during the set-up, and until the worker has stopped.
     let _server = web.map(|web| web.start(client.clone(), observed.clone())).transpose()?;
     let mut app = App::new();
@@ -63,8 +63,8 @@ fn work(
     let control = Builder::new_current_thread().enable_all().build().map_err(CliError::failure)?;
     let mut signals = control.block_on(async { Signals::listen() }).map_err(CliError::failure)?;
     let worker = Worker::new(client, app, settings.worker).map_err(CliError::usage)?;
-    if let Some(address) = address {
-        tracing::info!("dashboard and HTTP API on http://{address}/");
+    if let Some(link) = link {
+        tracing::info!("dashboard and HTTP API on {link}");
     }
     let began = Instant::now();
     let starting = handlers.spawn(boxed(worker.start()));

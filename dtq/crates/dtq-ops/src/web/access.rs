@@ -252,17 +252,21 @@ pub(crate) enum Authenticator {
     Application(Box<AccessOf>),
     /// Visitors with a key.
     Keys(Vec<Key>),
-    /// All programs of this machine.
-    Loopback,
+    /// Visitors with the key that the server has generated at its start, because it has no others.
+    Generated(Key),
 }
 
 impl Authenticator {
     pub(super) fn has_keys(&self) -> bool {
-        matches!(self, Self::Keys(_))
+        !matches!(self, Self::Application(_))
     }
 
     pub(super) fn keys(&self) -> &[Key] {
-        if let Self::Keys(keys) = self { keys } else { &[] }
+        match self {
+            Self::Application(_) => &[],
+            Self::Keys(keys) => keys,
+            Self::Generated(key) => std::slice::from_ref(key),
+        }
     }
 
     /// Returns the key that has this secret.
@@ -276,11 +280,14 @@ impl Authenticator {
     pub(super) fn authenticate(&self, request: &Parts) -> Result<Access, HttpError> {
         let access = match self {
             Self::Application(access) => access(request),
-            Self::Keys(_) => bearer_token(request).and_then(|secret| self.key(secret)).map(|key| key.access.clone()),
             // A page of another site can make a browser send requests to this machine, but under the name of that site.
             // Behind a proxy, all visitors seem to be on this machine.
-            Self::Loopback if !is_loopback_request(request) => return Err(HttpError::misdirected()),
-            Self::Loopback => Some(Access::new("", Role::Operate)),
+            Self::Generated(_) if request.uri.path().starts_with("/metrics") && is_loopback_request(request) => {
+                Some(Access::new("", Role::Read))
+            }
+            Self::Keys(_) | Self::Generated(_) => {
+                bearer_token(request).and_then(|secret| self.key(secret)).map(|key| key.access.clone())
+            }
         };
         let access = access.ok_or_else(HttpError::unauthorized)?;
         protect_connection(request);

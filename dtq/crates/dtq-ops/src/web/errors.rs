@@ -172,13 +172,6 @@ impl HttpError {
         Self::new(StatusCode::FORBIDDEN, detail)
     }
 
-    /// The request is for another host.
-    pub(super) fn misdirected() -> Self {
-        let detail = "this server has no API keys, so it only accepts direct requests to localhost; to use another \
-                      host name or a proxy, create a key with the `serve key` command";
-        Self::new(StatusCode::MISDIRECTED_REQUEST, detail)
-    }
-
     /// The same request may succeed later.
     pub(super) fn unavailable(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, detail)

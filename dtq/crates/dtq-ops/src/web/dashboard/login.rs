@@ -13,6 +13,7 @@ use super::fields::Fields;
 use super::layout::Page;
 use super::parts::head;
 use crate::diagnostics::finding::Level;
+use crate::web::access::Authenticator;
 use crate::web::errors::HttpError;
 use crate::web::sessions::{LIFETIME, SESSION_COOKIE};
 use crate::web::{Role, Site};
@@ -24,12 +25,18 @@ const ATTRIBUTES: &str = "HttpOnly; SameSite=Lax";
 pub(super) const MAX_FORM: usize = 64 * 1024;
 
 pub(super) async fn show(State(site): State<Arc<Site>>, RawQuery(query): RawQuery) -> Response {
-    let fields = Fields::read(query.unwrap_or_default().as_bytes());
-    if site.authenticator.has_keys() {
-        page(&site, Level::Ok, "Log in with your API key.", &fields).render(&site, None).into_response()
-    } else {
-        Redirect::to(&fields.back()).into_response()
-    }
+    let query = query.unwrap_or_default();
+    let fields = Fields::read(query.as_bytes());
+    let headline = match site.authenticator {
+        Authenticator::Application(_) => return Redirect::to(&fields.back()).into_response(),
+        // A link stays in a browser's history, so only a key that ends with its server may be in one.
+        Authenticator::Generated(_) if !fields.text("key").is_empty() => {
+            return log_in(State(site), HeaderMap::new(), query.into()).await;
+        }
+        Authenticator::Generated(_) => "Open the link that the server has logged at its start.",
+        Authenticator::Keys(_) => "Log in with your API key.",
+    };
+    page(&site, Level::Ok, headline, &fields).render(&site, None).into_response()
 }
 
 pub(super) async fn log_in(State(site): State<Arc<Site>>, headers: HeaderMap, form: Bytes) -> Response {

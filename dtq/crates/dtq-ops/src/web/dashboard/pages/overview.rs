@@ -59,8 +59,10 @@ fn no_problems(visit: &Visit) -> Markup {
 }
 
 fn no_tasks(visit: &Visit) -> Markup {
-    let command =
-        r#"curl --json '{"task": "charge", "payload": {"order": 17, "cents": 500}}' localhost:8420/api/v1/tasks"#;
+    let command = concat!(
+        r#"curl --oauth2-bearer KEY --json '{"task": "charge", "payload": {"order": 17, "cents": 500}}' "#,
+        "localhost:8420/api/v1/tasks"
+    );
     let examples = html! {
         (fact("Workers", visit.overview().workers.len()))
         (long_fact("In Rust", html! { code { "charge::enqueue(17, 500).await?" } }))
