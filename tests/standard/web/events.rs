@@ -88,3 +88,21 @@ on_all_stores!(
     dropped_events_are_a_gap,
     a_task_is_followed_with_the_rights_of_get,
 );
+
+#[tokio::test]
+async fn a_browser_may_reconnect_while_the_store_is_down() {
+    let mut server = dtq_tests::RedisServer::start();
+    let api = Api::of(Client::connect(&server.url()).unwrap()).await;
+    let id = web_number::enqueue(1).on(&api.client).await.unwrap().id().clone();
+    server.kill().unwrap();
+    let browser = ["role: operate", "Accept: text/event-stream"];
+    for path in ["api/v1/events".to_owned(), format!("api/v1/tasks/{id}/watch"), format!("watch?id={id}")] {
+        let path = format!("/dtq/{path}");
+        let stream = http::get(&api.address, &path, &browser).await;
+        assert!(stream.status == 200 && stream.head.contains("content-type: text/event-stream"), "{stream:?}");
+        assert!(stream.text.ends_with("retry: 5000\n"), "{stream:?}");
+        assert_eq!(http::get(&api.address, &path, &["role: operate"]).await.status, 503, "{path}");
+    }
+    assert_eq!(api.send("GET /status", &browser, "").await.status, 503);
+    assert_eq!(api.send("GET /events", &browser[1..], "").await.status, 401);
+}

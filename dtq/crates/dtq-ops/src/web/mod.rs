@@ -217,6 +217,7 @@ impl Site {
             .route("/readyz", get(probes::ready))
             .method_not_allowed_fallback(async || HttpError::not_allowed())
             .layer(from_fn(enforce_timeout))
+            .layer(from_fn(streams::let_browsers_reconnect))
             .layer(from_fn(cross_site::reject_cross_site_writes))
             .with_state(site)
     }

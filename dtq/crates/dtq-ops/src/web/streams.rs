@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::body::Body;
+use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode};
+use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use dtq_core::types::{Record, RecordJson, TaskId};
 use dtq_runtime::client::Update;
@@ -19,6 +21,10 @@ use super::{Access, Role, Site};
 use crate::views::UpdateView;
 
 pub(super) const CONTENT_TYPE: &str = "text/event-stream";
+
+/// Without the last header, nginx would buffer the events.
+const HEADERS: [(&str, &str); 3] =
+    [("content-type", CONTENT_TYPE), ("cache-control", "no-store"), ("x-accel-buffering", "no")];
 
 /// After this time, a stream ends. The client connects again, and its access is checked again.
 const MAX_DURATION: Duration = Duration::from_secs(300);
@@ -34,11 +40,27 @@ const UPDATES_PER_WRITE: usize = 256;
 
 /// Returns the response for a stream of formatted events, from which everything that the role may not see is removed.
 pub(super) fn respond(site: &Site, texts: impl Stream<Item = String> + Send + 'static) -> Response {
-    // Without the last header, nginx would buffer the events.
-    let headers = [("content-type", CONTENT_TYPE), ("cache-control", "no-store"), ("x-accel-buffering", "no")];
     let end = tokio::time::timeout(MAX_DURATION, site.shutdown.clone());
     let body = Body::from_stream(texts.take_until(end).map(Ok::<_, Infallible>));
-    (headers, Extension(FilteredStream), body).into_response()
+    (HEADERS, Extension(FilteredStream), body).into_response()
+}
+
+/// Turns a passing failure to open a stream into an empty stream. After any other status than 200, a browser would never
+/// connect again.
+pub(super) async fn let_browsers_reconnect(request: Request, next: Next) -> Response {
+    let path = request.uri().path();
+    let is_stream = is_requested(request.headers()) && (path.ends_with("/events") || path.ends_with("/watch"));
+    let response = next.run(request).await;
+    if !is_stream || response.status() != StatusCode::SERVICE_UNAVAILABLE {
+        return response;
+    }
+    // Without an empty line this is no event, so the browser keeps its last id.
+    (HEADERS, ": temporarily unavailable\nretry: 5000\n").into_response()
+}
+
+/// Returns true if a request asks for a stream.
+pub(super) fn is_requested(headers: &HeaderMap) -> bool {
+    headers.get("accept").and_then(|value| value.to_str().ok()).is_some_and(|formats| formats.contains(CONTENT_TYPE))
 }
 
 /// Returns the position at which a stream continues: the one that a browser sends when it reconnects, or else `after`.

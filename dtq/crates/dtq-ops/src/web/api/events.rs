@@ -56,8 +56,7 @@ pub(super) async fn list(
     headers: HeaderMap,
     QueryParams(params): QueryParams<EventParams>,
 ) -> HandlerResult {
-    let formats = headers.get("accept").and_then(|value| value.to_str().ok());
-    let is_stream = formats.is_some_and(|formats| formats.contains(streams::CONTENT_TYPE));
+    let is_stream = streams::is_requested(&headers);
     let given = streams::resume_at(&headers, params.after);
     let start = if is_stream { EventCursor::end() } else { EventCursor::start() };
     let after = given.as_ref().map_or(start, EventCursor::from_text);
