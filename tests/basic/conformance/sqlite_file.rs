@@ -333,3 +333,25 @@ async fn the_documented_backup_ends_while_tasks_are_enqueued_and_can_be_used() {
     let restored = SqliteStore::open(&copy, SqliteOptions::default()).unwrap();
     assert_eq!(restored.claim(claim_request(1)).await.unwrap().deliveries[0].lease.task_id, waiting);
 }
+
+/// Older versions of SQLite can lose commits if a checkpoint runs beside a write. A checkpoint that holds the write lock
+/// is always complete, so the log restarts although two connections keep writing.
+#[tokio::test(flavor = "multi_thread")]
+async fn two_writers_lose_nothing_across_checkpoints_and_keep_the_log_small() {
+    let dir = temp_dir();
+    let path = dir.path().join("dtq.db");
+    let open = || dtq::Client::sqlite(&path, SqliteOptions::default().busy_timeout(Duration::from_secs(60))).unwrap();
+    let clients = [open(), open()];
+    let payload = format!(r#"{{"text":"{}"}}"#, "x".repeat(500_000));
+    let write = async |client: &dtq::Client| {
+        for _ in 0..50 {
+            client.enqueue_raw(vec![task("a").payload(payload.clone()).build()]).await.unwrap().remove(0).unwrap();
+        }
+    };
+    tokio::join!(write(&clients[0]), write(&clients[1]));
+
+    assert!(std::fs::metadata(dir.path().join("dtq.db-wal")).unwrap().len() < 32 << 20);
+    assert_eq!(clients[0].queue("default").stats().await.unwrap().queued, 100);
+    let check = Connection::open(&path).unwrap().query_row("PRAGMA integrity_check", (), |row| row.get::<_, String>(0));
+    assert_eq!(check.unwrap(), "ok");
+}

@@ -6,6 +6,7 @@ use rusqlite::Params;
 
 use super::job::within_budget;
 use super::row::{FromColumn, Row};
+use super::{locks, setup};
 use crate::errors::{JobError, JobResult};
 use crate::schema;
 
@@ -22,7 +23,7 @@ pub(crate) struct Connection {
     /// How many rows the connection had changed when the transaction began.
     changes_before: Cell<u64>,
     /// True if the file has shrunk since the last checkpoint.
-    pub(super) has_shrunk: Cell<bool>,
+    has_shrunk: Cell<bool>,
 }
 
 impl Connection {
@@ -127,6 +128,28 @@ impl Connection {
     /// Returns true if the open file is no longer at its path.
     pub(super) fn has_moved(&self) -> bool {
         self.file.is_some() && file_id(&self.raw) != self.file
+    }
+
+    /// Copies the log into the file if the latest transaction has left it full, or if a sweep has removed pages. The
+    /// file gets smaller only then. This waits for no reader, so it may have to be repeated after the next transaction.
+    ///
+    /// SQLite before 3.51.3 can lose commits if one connection restarts the log during another's checkpoint (the
+    /// "WAL-reset bug"), and the program's other dependencies may select such a version. So automatic checkpoints are
+    /// off, and a second connection holds the write lock during this one.
+    pub(super) fn checkpoint(&self) -> JobResult<()> {
+        let Some(path) = self.raw.path().filter(|path| !path.is_empty()) else { return Ok(()) };
+        let is_full = || std::fs::metadata(format!("{path}-wal")).is_ok_and(|log| log.len() > setup::LOG_LIMIT.into());
+        if self.has_shrunk.get() || self.has_changes() && is_full() {
+            let lock = rusqlite::Connection::open_with_flags(path, setup::flags())?;
+            lock.busy_handler(Some(locks::handler))?;
+            lock.execute_batch("BEGIN IMMEDIATE")?;
+            // The columns say whether it was blocked, how many pages the log has, and how many of them are copied.
+            let is_complete = |row: &Row<'_>| Ok(row.get::<i64>(0)? == 0 && row.get::<i64>(1)? == row.get::<i64>(2)?);
+            if self.query_one("PRAGMA wal_checkpoint(PASSIVE)", (), is_complete)? {
+                self.has_shrunk.set(false);
+            }
+        }
+        Ok(())
     }
 
     /// Returns some unused space to the file system. Returns true if there may be more.

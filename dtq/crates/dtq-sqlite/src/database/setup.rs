@@ -15,12 +15,9 @@ use crate::errors::{JobError, JobResult};
 use crate::options::{SqliteOptions, Synchronous};
 use crate::schema;
 
-/// The size of the write-ahead log, in pages, at which a commit copies it into the file: 16 MB. A larger value means
-/// fewer but longer copies.
-const CHECKPOINT_PAGES: i64 = 4_000;
-/// SQLite truncates the log to this size after a long read let it grow. It is slightly above the usual size, so that
-/// ordinary checkpoints truncate nothing.
-const LOG_LIMIT: i64 = 17 << 20;
+/// The writer copies the write-ahead log into the file when the log exceeds this size, and SQLite truncates the log to it
+/// afterwards. A larger value means fewer but longer copies.
+pub(super) const LOG_LIMIT: u32 = 16 << 20;
 /// The page cache of one connection, in KiB; negative by SQLite's convention.
 const CACHE_KIB: i64 = -32_768;
 /// The size of the statement cache; larger than the number of distinct statements.
@@ -110,7 +107,7 @@ fn is_read_only(conn: &rusqlite::Connection) -> bool {
 
 /// Without mutexes, because each connection stays on its own thread. Without URIs, so that paths have no special
 /// characters.
-fn flags() -> OpenFlags {
+pub(super) fn flags() -> OpenFlags {
     OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX
 }
 
@@ -140,7 +137,8 @@ fn use_log(conn: &rusqlite::Connection, limit: Duration) -> JobResult<()> {
             "the file system does not support a write-ahead log (journal mode {mode}); move the file to a local disk"
         )));
     }
-    conn.pragma_update(None, "wal_autocheckpoint", CHECKPOINT_PAGES)?;
+    // See `Connection::checkpoint`.
+    conn.pragma_update(None, "wal_autocheckpoint", 0)?;
     conn.pragma_update(None, "journal_size_limit", LOG_LIMIT)?;
     Ok(())
 }

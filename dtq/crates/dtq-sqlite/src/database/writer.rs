@@ -6,7 +6,6 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
 use dtq_core::internal::failpoint;
-use rusqlite::Row;
 
 use super::connection::Connection;
 use super::locks;
@@ -127,8 +126,11 @@ impl Writer {
             if let Some(first) = message.job() {
                 let mut group = vec![first];
                 let result = self.transaction(&mut group, Some(messages));
+                let is_committed = result.is_ok();
                 self.reply_to_all(group, result);
-                self.truncate_file();
+                if is_committed && let Err(error) = self.conn.checkpoint() {
+                    tracing::debug!(?error, "checkpoint postponed");
+                }
                 self.yield_lock();
             }
             self.detector.check(&self.conn.raw);
@@ -206,22 +208,6 @@ impl Writer {
         self.conn.execute("COMMIT", ()).map_err(Aborted::Whole)?;
         self.shared.waiters.notify(&changes);
         Ok(())
-    }
-
-    /// Copies the log into the file after a sweep has removed pages. The file gets smaller only then, and an idle store
-    /// would take long to fill its log.
-    fn truncate_file(&mut self) {
-        if self.conn.has_shrunk.get() {
-            let is_complete = |row: &Row<'_>| {
-                let is_busy: bool = row.get(0)?;
-                let pages_in_log: i64 = row.get(1)?;
-                let pages_copied: i64 = row.get(2)?;
-                Ok(!is_busy && pages_copied == pages_in_log)
-            };
-            // It waits for no reader. If it fails or is incomplete, it is repeated after the next transaction.
-            let checkpoint = self.conn.raw.query_row("PRAGMA wal_checkpoint(PASSIVE)", (), is_complete);
-            self.conn.has_shrunk.set(!checkpoint.unwrap_or(false));
-        }
     }
 
     /// Pauses to let other processes write. Applies for a second after another process held the lock.
