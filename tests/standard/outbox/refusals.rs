@@ -1,6 +1,6 @@
 //! What an outbox refuses, and the remedy for each case.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use dtq::prelude::*;
 use dtq::types::{Status, UniqueMode};
@@ -52,6 +52,7 @@ async fn a_refused_call_inserts_nothing(w: &World) {
         (export::enqueue(7, "csv".into()).unique_mode(UniqueMode::Latest).via_outbox(&mut tx).await, "unique"),
         (export::enqueue(7, "csv".into()).ttl(HOUR).via_outbox(&mut tx).await, "ttl"),
         (refresh::enqueue(7).ttl(HOUR).via_outbox(&mut tx).await, "ttl"),
+        (approve::enqueue(7, "ann".into()).at(SystemTime::now() + 2 * HOUR).ttl(HOUR).via_outbox(&mut tx).await, "at"),
     ];
     for (result, refused) in refusals {
         assert!(matches!(result, Err(EnqueueError::Invalid { option, .. }) if option == refused), "{result:?}");
@@ -74,6 +75,7 @@ async fn a_refused_row_fails_with_its_remedy(w: &World) {
         ("refresh", r#"{"page": 7}"#, r#"{"unique": "own"}"#, "remove this option from the call"),
         ("refresh", r#"{"page": 7}"#, r#"{"group": "own"}"#, "set it in the task's attribute"),
         ("export", r#"{"user": 7, "format": "csv"}"#, r#"{"ttl": "1h"}"#, "leave out this option"),
+        ("approve", r#"{"id": 7, "by": "ann"}"#, r#"{"at": "2999-01-01T00:00:00Z", "ttl": "1h"}"#, "raise the `ttl`"),
     ];
     for (task, payload, options, _) in rows {
         f.db.insert_row(DEFAULT, task, payload, options).await;

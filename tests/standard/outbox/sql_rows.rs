@@ -43,10 +43,8 @@ async fn a_row_that_will_not_run_as_written_is_logged(w: &World) {
     for payload in [HELLO, HELLO, r#"{"text": "other", "number": 1}"#] {
         f.db.insert_row(DEFAULT, "echo", payload, r#"{"idempotency_key": "k"}"#).await;
     }
-    f.db.insert_row(DEFAULT, "echo", HELLO, r#"{"at": "2999-01-01T00:00:00Z", "ttl": "1h"}"#).await;
     let log = logs_of(f.relay());
     assert_eq!(log.matches("a task with different arguments has its key").count(), 1, "{log}");
-    assert_eq!(log.matches("would expire before it is due").count(), 1, "{log}");
 }
 
 async fn the_options_are_those_of_the_http_api(w: &World) {

@@ -63,10 +63,6 @@ pub(crate) fn check(
              this option",
         ));
     }
-    // The outbox cannot read the store's clock, so this only warns.
-    if task.expires_before_start(Clock::System.now()) {
-        tracing::warn!(task = task.task, error = %expires_first(task, "at"), "outbox call will probably expire");
-    }
     Ok(())
 }
 
@@ -91,6 +87,9 @@ impl Options {
         }
         if let Some(flag) = &encoder.needs_relay {
             flag.store(true, Ordering::Relaxed);
+        } else if let Some(late) = tasks.iter().find(|task| task.expires_before_start(Clock::System.now())) {
+            // An outbox cannot read the store's clock. A test has another time, so there only the relay checks this.
+            return Err(expires_first(late, "at"));
         }
         Ok(tasks)
     }

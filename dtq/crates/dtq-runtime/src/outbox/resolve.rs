@@ -12,6 +12,7 @@ use dtq_core::types::{Delay, NewTask, QueueName};
 use super::row_format::{Options, field_names};
 use super::table::Content;
 use crate::admin::enqueue_by_name::{CallError, NamedCall};
+use crate::client::validation::expires_first;
 use crate::client::{Client, EnqueueError, outbox_calls};
 use crate::registry::definition::Definition;
 use crate::registry::{PayloadError, Registry};
@@ -73,6 +74,12 @@ impl<'a> Resolver<'a> {
                 self.complete_call(queue, NamedCall { task: name, payload, overrides: *overrides }).await?
             }
         };
+        if task.delay.instant().is_some()
+            && task.policy.ttl.is_some()
+            && task.expires_before_start(self.client.store().now().await?.minus(age))
+        {
+            return Err(expires_first(&task, "at").into());
+        }
         if let Delay::After(delay) = &mut task.delay {
             *delay = delay.saturating_sub(age);
         }
