@@ -135,7 +135,23 @@ fn an_underscore_does_not_rename_a_stored_argument() {
     assert_eq!(call.to_payload().unwrap(), r#"{"order":1,"type":2,"self":3,"__other":4}"#);
 }
 
+async fn a_declared_workflow_refuses_the_options_of_steps(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = worker(&fixture).await;
+    eventually("its definition", async || w.store().definitions(Some("declared_flow")).await.unwrap().pop_first())
+        .await;
+    let call = || declared_flow::enqueue(1).on(&fixture.client);
+    for (call, refused) in [(call().group("7"), "group"), (call().max_attempts(3), "max_attempts")] {
+        let result = call.await;
+        assert!(matches!(result, Err(EnqueueError::Invalid { option, .. }) if option == refused), "{result:?}");
+    }
+    let sum = declared_sum::enqueue(1, 2, String::new()).group("7").max_attempts(3).on(&fixture.client).await.unwrap();
+    assert_eq!(sum.result(TIMEOUT).await.unwrap(), 3);
+    worker.stop().await;
+}
+
 on_all_stores! {
+    a_declared_workflow_refuses_the_options_of_steps,
     an_implementation_runs_with_the_options_of_its_declaration,
     a_declared_task_can_be_a_workflow_and_a_step,
     a_worker_never_claims_a_task_that_it_does_not_implement,

@@ -104,10 +104,11 @@ impl Options {
     }
 
     fn enqueue(&self, calls: OneOrMany<'_>) -> Request {
-        enqueue(self.client().and_then(|client| {
+        let call = self.client().and_then(|client| {
             let tasks = client.with_secrets(|| self.tasks_of(calls, client.limits().max_payload))?;
             Ok((tasks, client))
-        }))
+        });
+        enqueue(call, self.overrides.option_of_steps().filter(|_| self.def.is_declaration))
     }
 
     /// Polls the request in flight, or else starts one.

@@ -130,6 +130,8 @@ struct Inner {
     recorder: Option<Recorder>,
     /// The URL from which the client was created. It may contain a password.
     url: OnceLock<String>,
+    /// The declared tasks whose stored definitions have shown that they are no workflows.
+    plain_tasks: std::sync::Mutex<Vec<String>>,
 }
 
 /// Callback invoked for each enqueued task with the store's reply.
@@ -237,7 +239,14 @@ impl Client {
         let batcher = Batcher::new(store.clone());
         let watch = CompletionWatcher::new(store.clone());
         Self {
-            inner: Arc::new(Inner { store, batcher, watch, recorder, url: OnceLock::new() }),
+            inner: Arc::new(Inner {
+                store,
+                batcher,
+                watch,
+                recorder,
+                url: OnceLock::new(),
+                plain_tasks: Default::default(),
+            }),
             actor: actor::default(),
             handler: None,
             encoder: Encoder::new(KeyRing::unencrypted()),
@@ -338,6 +347,21 @@ impl Client {
     /// [transient](StoreError::is_transient) error if the store is unavailable.
     pub async fn check(&self) -> Result<Vec<StoreWarning>, StoreError> {
         self.inner.store.probe().await
+    }
+
+    /// Returns true if the workers define a task as a workflow, which its declaration does not tell.
+    pub(crate) async fn is_stored_as_workflow(&self, task: &str) -> Result<bool, StoreError> {
+        let plain_tasks = || dtq_core::internal::lock(&self.inner.plain_tasks);
+        if plain_tasks().iter().any(|name| name == task) {
+            return Ok(false);
+        }
+        let Some(stored) = current_options::CurrentOptions::stored(&**self.store(), task).await? else {
+            return Ok(false);
+        };
+        if !stored.policy.workflow {
+            plain_tasks().push(task.to_owned());
+        }
+        Ok(stored.policy.workflow)
     }
 
     /// Enqueues tasks by name, without their Rust types, and returns a result for each.

@@ -12,6 +12,8 @@ use super::EnqueueError;
 use crate::task::definition::Defaults;
 use crate::task::keys::Keys;
 
+pub(super) const ONLY_FOR_STEPS: &str = "it does not apply to a workflow: set it on the workflow's steps";
+
 /// The options that a call sets itself. All others come from the definition of its task.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Overrides {
@@ -98,7 +100,7 @@ impl Overrides {
         if task.policy.workflow
             && let Some(option) = self.option_of_steps()
         {
-            return Err(invalid(option, "it does not apply to a workflow: set it on the workflow's steps"));
+            return Err(invalid(option, ONLY_FOR_STEPS));
         }
 
         Ok(build!(NewTask {
@@ -133,7 +135,7 @@ impl Overrides {
     }
 
     /// Returns an option that a workflow cannot have.
-    fn option_of_steps(&self) -> Option<&'static str> {
+    pub(super) fn option_of_steps(&self) -> Option<&'static str> {
         if self.max_attempts.and_then(attempt_limit).is_some() {
             Some("max_attempts")
         } else if self.max_crashes.is_some() {

@@ -5,10 +5,12 @@ use std::cell::RefCell;
 use std::future::Future;
 use std::pin::Pin;
 
+use dtq_core::internal::boxed;
 use dtq_core::store::StoreError;
 use dtq_core::types::NewTask;
 use serde_json::Value;
 
+use super::overrides::ONLY_FOR_STEPS;
 use super::{Client, EnqueueError, Handle};
 
 /// The handle or the error of each task.
@@ -54,13 +56,20 @@ impl Drop for CallGuard {
     }
 }
 
-/// Enqueues the tasks of a call, unless the call is invalid.
-pub(super) fn enqueue(call: Result<(Vec<NewTask>, Client), EnqueueError>) -> Request {
-    Box::pin(async {
+/// Enqueues the tasks of a call, unless the call is invalid. `unchecked` is an option of the call that a workflow cannot
+/// have, if the caller does not know whether the task is one.
+pub(super) fn enqueue(call: Result<(Vec<NewTask>, Client), EnqueueError>, unchecked: Option<&'static str>) -> Request {
+    Box::pin(async move {
         if CallGuard::intercept() {
             return std::future::pending().await;
         }
         let (tasks, client) = call?;
+        if let Some((option, NewTask { task, .. })) = unchecked.zip(tasks.first()) {
+            let is_workflow = boxed(client.is_stored_as_workflow(task)).await;
+            if is_workflow.map_err(|cause| EnqueueError::Store { tasks: tasks.len(), cause })? {
+                return Err(EnqueueError::Invalid { task: task.clone(), option, rule: ONLY_FOR_STEPS });
+            }
+        }
         client.enqueue_raw(tasks).await
     })
 }

@@ -101,7 +101,9 @@ impl Definition {
     ) -> BoxFuture<'a, Result<Self, StoreError>> {
         boxed(async move {
             if let Some(signature) = Signature::find(own, task) {
-                return Ok(Self::of(signature));
+                let mut own = Self::of(signature);
+                own.policy.workflow |= signature.def.is_declaration && client.is_stored_as_workflow(task).await?;
+                return Ok(own);
             }
             let Some(text) = client.store().definitions(Some(task)).await?.remove(task) else {
                 return Ok(Self::unknown(task));
