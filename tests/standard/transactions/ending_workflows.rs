@@ -123,3 +123,20 @@ async fn a_signal_that_commits_while_the_ending_waits_for_its_lock_wins() -> any
     assert!(!is_applied?);
     Ok(())
 }
+
+#[tokio::test]
+async fn a_call_that_meets_a_cancelled_workflow_with_a_period_is_kept_as_a_dead_letter() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    let daily = || shift::enqueue(true).unique_mode(UniqueMode::Period(24 * HOUR));
+    let old = daily().await?;
+    let _ = f.drain().await;
+    let mut tx = f.begin().await;
+    shift::by_key("till").cancel("replaced").in_transaction(&mut tx).await?;
+    let new = daily().in_transaction(&mut tx).await?;
+    tx.commit().await?;
+
+    let record = new.record().await?.unwrap();
+    assert_eq!((&record.id, record.status), (new.id(), Status::DeadLettered));
+    assert!(record.last_failure().unwrap().message.contains(&old.id().to_string()), "{record:?}");
+    Ok(())
+}
