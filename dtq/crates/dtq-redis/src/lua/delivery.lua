@@ -65,7 +65,7 @@ end
 
 -- Removes an entry that must not run: a duplicate, one with a defect, or one past its time to live. The last two also
 -- finish their task. Returns whether it has removed the entry.
-local function drop_if_unusable(q, task)
+local function drop_if_unusable(q, claim, task)
   local is_duplicate = tasks.check_duplicate(q, task)
   if not is_duplicate and not task.defect and not tasks.is_expired(q, task) then return false end
 
@@ -78,7 +78,10 @@ local function drop_if_unusable(q, task)
     attempt.cancel(q, task, task.record.cancel)
   elseif task.defect then
     tasks.add_failure(q, task, 'undecodable', task.defect)
-    attempt.fail(q, task)
+    local status = attempt.fail(q, task)
+    -- The client logs it. Attempt 0 tells it apart from a lost attempt.
+    claim.lost = claim.lost or {}
+    for _, value in ipairs({ task.id, task.name, 0, status, task.defect, '' }) do table.insert(claim.lost, value) end
   else
     tasks.attach(task, tasks.text(q, task.id))
     attempt.expire(q, task)
@@ -142,7 +145,7 @@ local function try_start(q, claim, entry, fields, lane)
   -- Only the record of a later entry, or of a task that merges calls, can change how the task starts.
   if task.options.id or task.options.merges then tasks.attach(task, tasks.text(q, task.id)) end
 
-  local has_started = not drop_if_unusable(q, task) and start_or_park(q, claim, task, fields, lane)
+  local has_started = not drop_if_unusable(q, claim, task) and start_or_park(q, claim, task, fields, lane)
   if not has_started then claim.skips_left = claim.skips_left - 1 end
   q.task_id = false
   return has_started
@@ -371,7 +374,7 @@ function delivery.start_resumptions(q, claim, priorities)
   local function start(entry, fields)
     local task = tasks.load(q, entry, fields)
     q.task_id = task.id
-    if drop_if_unusable(q, task) then
+    if drop_if_unusable(q, claim, task) then
       claim.skips_left = claim.skips_left - 1
     elseif claim.unknown[task.name] then
       claim.skips_left = claim.skips_left - 1

@@ -159,7 +159,7 @@ end
 function reclaim.run(q, claim, state)
   local owners = leases.overdue_owners(q, claim)
   local budget = { tasks = queue.BATCH, bytes = ready.BYTES }
-  claim.lost = {}
+  claim.lost = claim.lost or {}
   for _, owner in ipairs(owners) do close_expired(q, owner, budget, claim.lost) end
   local has_ended_any = budget.tasks < queue.BATCH
   local may_have_more = budget.tasks <= 0 or budget.bytes <= 0

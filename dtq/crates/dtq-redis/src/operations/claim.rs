@@ -148,14 +148,19 @@ fn lost(queue: &QueueName, values: Vec<Value>) -> Option<Vec<LostAttempt>> {
     let mut values = values.into_iter();
     let mut lost = Vec::new();
     while let Some(id) = values.next() {
-        lost.push(LostAttempt {
+        let ended = LostAttempt {
             task: task_format::task_id(queue, &reply::text(id)?)?,
             name: reply::lossy_text(values.next()?)?,
             attempt: u32::try_from(reply::int(&values.next()?)?).ok()?,
             status: task_format::status(&reply::text(values.next()?)?)?,
-            reason: reply::text(values.next()?)?,
+            reason: reply::lossy_text(values.next()?)?,
             metadata: serde_json::from_slice(&reply::bytes(values.next()?)?).unwrap_or_default(),
-        });
+        };
+        if ended.attempt == 0 {
+            tracing::error!(id = %ended.task, status = %ended.status, error = ?ended.reason, "damaged task failed");
+        } else {
+            lost.push(ended);
+        }
     }
     Some(lost)
 }

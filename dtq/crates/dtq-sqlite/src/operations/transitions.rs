@@ -284,6 +284,13 @@ impl QueueTxn<'_> {
     /// Ends a task: stores the record, the result and the event. The commit acknowledges it. A task without retention
     /// is deleted. Returns the new status, which is `queued` for a dropped task that is needed again.
     pub(super) fn finish(&mut self, head: &Head, end: &TaskEnd<'_>) -> JobResult<Status> {
+        if let Some(Failure { kind: ErrorKind::Undecodable, message, .. }) = &end.failure
+            && end.settled == OPEN
+        {
+            // No worker has settled this failure, so none would log it.
+            let id = head.id().in_queue(&self.queue.name);
+            tracing::error!(%id, status = %end.status, error = ?message, "damaged task failed");
+        }
         if head.cancel_reason.is_some() {
             self.conn.execute("DELETE FROM cancellations WHERE task = ?1", [head.seq])?;
         }

@@ -21,7 +21,7 @@
 --        3 ms until the next task or schedule is due, or -1
 --        4 ms until an overdue lease expires, or -1
 --        5 the description of each schedule that is due, or nil
---        6 lost attempts that ended (see reclaim.lua), or nil
+--        6 lost attempts that ended (see reclaim.lua) and damaged tasks that failed (see delivery.lua), or nil
 --        7 1 if suspects are queued, or nil
 --        8 1 if tasks could start with a larger quota, or nil
 --        then for each task: its entry, head (see ready.lua) and payload
