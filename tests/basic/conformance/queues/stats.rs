@@ -144,11 +144,26 @@ async fn a_rate_limit_does_not_make_a_task_younger(w: &World) {
     for attempt in w.claim(2).await {
         w.settle(&attempt, dtq::store::Transition::RateLimited { delay: MINUTE, failure: failure.clone() }).await;
     }
-    assert_eq!(oldest(w).await, Some(5));
+    w.advance(MINUTE);
+    assert_eq!(oldest(w).await, Some(6));
+}
+
+async fn tasks_in_a_cooldown_or_a_pause_wait_for_no_worker(w: &World) {
+    w.enqueue_many(3, || task("a").group("7")).await;
+    let failure = dtq::types::Failure::new(dtq::types::ErrorKind::RateLimited, "429");
+    w.settle(&w.claim_one().await, dtq::store::Transition::RateLimited { delay: 10 * MINUTE, failure }).await;
+    assert!(w.claim(3).await.is_empty());
+    w.advance(5 * MINUTE);
+    assert_eq!(oldest(w).await, None);
+    w.advance(5 * MINUTE);
+    assert_eq!(oldest(w).await, Some(10));
+    w.pause(DEFAULT).await;
+    assert_eq!(oldest(w).await, None);
 }
 
 on_all_stores! {
     a_rate_limit_does_not_make_a_task_younger,
+    tasks_in_a_cooldown_or_a_pause_wait_for_no_worker,
     a_queue_that_never_was_counts_nothing,
     every_status_is_counted,
     counts_add_up_over_many_tasks,

@@ -464,6 +464,19 @@ buildable!(
 );
 
 impl QueueLimits {
+    /// Returns the number of ready tasks that wait for a paused group or a cooldown, as far as the lists show them.
+    #[doc(hidden)]
+    pub fn suspended_tasks(&self) -> u64 {
+        let mut count: u64 = self.paused_groups.iter().map(|paused| paused.queued).sum();
+        for task in &self.tasks {
+            let is_cooling = task.rate_limited_until.is_some();
+            let groups = task.busiest_groups.iter().filter(|own| is_cooling || own.rate_limited_until.is_some());
+            let groups = groups.filter(|own| self.paused_groups.iter().all(|paused| paused.group != own.group));
+            count += groups.map(|own| own.queued).sum::<u64>() + if is_cooling { task.throttled } else { 0 };
+        }
+        count
+    }
+
     /// Returns the declared limits of each group of a task: those of the queue if it has any, and otherwise the task's
     /// own.
     pub fn of_groups(&self, task: &str) -> GroupLimits {

@@ -40,7 +40,8 @@ fn for_ready_tasks(stats: &QueueStats, limits: &QueueLimits, groups: &GroupBackl
     let paused = groups.paused.iter().map(|group| group.queued);
     let limited = groups.limited.iter().map(|group| over_limit(group, task_seconds));
 
-    let ready = stats.queued.saturating_sub(throttled.chain(paused).chain(limited).sum()) as f64;
+    let blocked = limits.suspended_tasks().max(throttled.chain(paused).chain(limited).sum());
+    let ready = stats.queued.saturating_sub(blocked) as f64;
     let permitted = starts_per_second(limits.rate) * TARGET_SECONDS;
     let slots = (ready.min(permitted) * task_seconds / TARGET_SECONDS).ceil() as u64;
     // A group at its limit reuses the slots of its running tasks.

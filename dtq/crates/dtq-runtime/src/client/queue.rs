@@ -101,13 +101,19 @@ impl Queue {
         Ok(self.client.store().queue_status(self.name()?).await?.stats)
     }
 
-    /// Returns how long the oldest ready task has waited for a worker, or `None` if no task is ready.
+    /// Returns how long the oldest ready task has waited, or `None` if no task is waiting for a worker. That includes a
+    /// queue whose ready tasks are all paused or in a cooldown.
     ///
     /// # Errors
     /// Returns [`StoreError::Name`] if the queue name is invalid, or another [`StoreError`] if the store fails.
     pub async fn latency(&self) -> Result<Option<Duration>, StoreError> {
         let store = self.client.store();
-        let Some(since) = store.queue_status(self.name()?).await?.oldest_ready else { return Ok(None) };
+        let status = store.queue_status(self.name()?).await?;
+        let Some(since) = status.oldest_ready else { return Ok(None) };
+        let limits = self.limits().await?;
+        if limits.paused.is_some() || limits.suspended_tasks() >= status.stats.queued {
+            return Ok(None);
+        }
         Ok(Some(store.now().await?.since(since)))
     }
 
