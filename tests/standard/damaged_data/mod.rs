@@ -175,6 +175,19 @@ async fn an_unreadable_delayed_task_is_one_dead_letter(w: &World) {
     assert_eq!(w.stats().await.backlog(), 0);
 }
 
+async fn a_worker_logs_a_damaged_task(w: &World) {
+    let id = w.enqueue(task("quick").delay(DELAY)).await;
+    if w.is_postgres() {
+        return assert_rejected(w, r#"UPDATE tasks SET metadata = '{"a":1}'"#);
+    }
+    overwrite::make_unreadable(w, &id);
+    w.advance(2 * DELAY);
+    let fixture = dtq_tests::ProgramFixture::new(w);
+    let worker = fixture.worker(&[]).await;
+    worker.logs("damaged task failed", 1).await;
+    assert!(worker.lines("damaged task failed")[0].contains(&id.to_string()), "{}", worker.log());
+}
+
 async fn an_unreadable_task_holds_its_ordered_group(w: &World) {
     for position in 0..2 {
         let hook = || task("hook").ordered(&position.to_string(), dtq::types::OnDeadLetter::Hold);
@@ -315,6 +328,7 @@ on_all_stores! {
     a_damaged_override_pauses_its_group_until_it_is_resumed,
     a_damaged_task_spoils_only_itself,
     an_unreadable_delayed_task_is_one_dead_letter,
+    a_worker_logs_a_damaged_task,
     an_unreadable_task_holds_its_ordered_group,
     a_damaged_schedule_spoils_only_itself,
     a_declaration_repairs_the_arguments_of_its_schedule,

@@ -267,8 +267,8 @@ fn values_have_one_grammar_in_the_file_and_in_flags() {
     let dir = folder("[tasks.keyed]\ntimeout = \"1.5H\"\nretention = \"1w\"\nttl = \"None\"\nrate = \"100/15 min\"\n");
     let app = |arguments: &[&str]| run(Program::command(arguments).current_dir(dir.path()));
     let enqueue = |delay| app(&["enqueue", "quick", r#"{"n": 1}"#, "--delay", delay]);
-    assert_eq!(app(&["queue", "limits", "default", "--rate", "100/hour"]).code, Some(0));
     let id = enqueue("10 Min").out;
+    assert_eq!(app(&["queue", "limits", "default", "--rate", "100/hour"]).code, Some(0));
     let listed = app(&["list", "--status", "Delayed"]);
     assert!(!id.is_empty() && listed.out.contains(id.trim()), "{listed:?}");
     let ambiguous = enqueue("10M");

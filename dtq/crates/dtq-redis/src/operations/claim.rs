@@ -144,22 +144,20 @@ fn time_until(millis: i64) -> Option<Duration> {
     u64::try_from(millis).ok().map(Duration::from_millis)
 }
 
+/// Parses the lost attempts. Logs the damaged tasks among them, whose attempt is 0 and whose id may be invalid.
 fn lost(queue: &QueueName, values: Vec<Value>) -> Option<Vec<LostAttempt>> {
     let mut values = values.into_iter();
     let mut lost = Vec::new();
     while let Some(id) = values.next() {
-        let ended = LostAttempt {
-            task: task_format::task_id(queue, &reply::text(id)?)?,
-            name: reply::lossy_text(values.next()?)?,
-            attempt: u32::try_from(reply::int(&values.next()?)?).ok()?,
-            status: task_format::status(&reply::text(values.next()?)?)?,
-            reason: reply::lossy_text(values.next()?)?,
-            metadata: serde_json::from_slice(&reply::bytes(values.next()?)?).unwrap_or_default(),
-        };
-        if ended.attempt == 0 {
-            tracing::error!(id = %ended.task, status = %ended.status, error = ?ended.reason, "damaged task failed");
+        let (id, name) = (reply::lossy_text(id)?, reply::lossy_text(values.next()?)?);
+        let attempt = u32::try_from(reply::int(&values.next()?)?).ok()?;
+        let status = task_format::status(&reply::text(values.next()?)?)?;
+        let reason = reply::lossy_text(values.next()?)?;
+        let metadata = serde_json::from_slice(&reply::bytes(values.next()?)?).unwrap_or_default();
+        if attempt == 0 {
+            tracing::error!(id = %format_args!("{queue}:{id}"), %status, error = ?reason, "damaged task failed");
         } else {
-            lost.push(ended);
+            lost.push(LostAttempt { task: task_format::task_id(queue, &id)?, name, attempt, status, reason, metadata });
         }
     }
     Some(lost)

@@ -140,7 +140,8 @@ impl Connection {
         let Some(path) = self.raw.path().filter(|path| !path.is_empty()) else { return Ok(()) };
         let is_full = || std::fs::metadata(format!("{path}-wal")).is_ok_and(|log| log.len() > setup::LOG_LIMIT.into());
         if self.has_shrunk.get() || self.has_changes() && is_full() {
-            let lock = rusqlite::Connection::open_with_flags(path, setup::flags())?;
+            #[allow(unused_mut, reason = "only newer versions of rusqlite need it")]
+            let mut lock = rusqlite::Connection::open_with_flags(path, setup::flags())?;
             lock.busy_handler(Some(locks::handler))?;
             lock.execute_batch("BEGIN IMMEDIATE")?;
             // The columns say whether it was blocked, how many pages the log has, and how many of them are copied.
