@@ -22,7 +22,7 @@ async fn sweep(ctx: &Context, #[state] said: &Said) {
 }
 
 /// Runs at 02:30 on weekdays. This example also runs it manually.
-#[dtq::task(cron = "30 2 * * MON-FRI", tz = "Europe/Berlin", missed = "once", overlap = "skip")]
+#[dtq::task(cron = "30 2 * * MON-FRI", tz = "Europe/Berlin")]
 async fn nightly(#[state] said: &Said) {
     let _ = said.send("nightly: as if it were half past two".into());
 }

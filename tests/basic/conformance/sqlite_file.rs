@@ -334,8 +334,8 @@ async fn the_documented_backup_ends_while_tasks_are_enqueued_and_can_be_used() {
     assert_eq!(restored.claim(claim_request(1)).await.unwrap().deliveries[0].lease.task_id, waiting);
 }
 
-/// Older versions of SQLite can lose commits if a checkpoint runs beside a write. A checkpoint that holds the write lock
-/// is always complete, so the log restarts although two connections keep writing.
+/// Older versions of SQLite can lose commits if a checkpoint runs beside a write. A checkpoint that holds the write
+/// lock is always complete, so the log restarts although two connections keep writing.
 #[tokio::test(flavor = "multi_thread")]
 async fn two_writers_lose_nothing_across_checkpoints_and_keep_the_log_small() {
     let dir = temp_dir();

@@ -309,3 +309,16 @@ fn losing_stored_values_must_be_accepted_by_name() {
     }
     assert!(message.contains("=accept:notify_one"), "{message}");
 }
+
+#[test]
+fn a_declared_removal_is_no_break_and_a_new_argument_prevents_a_rollback() {
+    #[dtq::task(removed = ["copies"])]
+    async fn notify_all(dry_run: Option<bool>);
+
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let task = json!({ "queue": "default", "arguments": { "copies": "Option<u8>" }, "result": "()" });
+    std::fs::write(&file, json!({ "tasks": { "notify_all": task }, "types": {} }).to_string()).unwrap();
+    let message = said(|| Snapshot::new().only(|task| task.name == "notify_all").assert(&file));
+    assert!(!message.contains("breaking"), "{message}");
+    assert!(message.contains("the previous version does not run the tasks with `dry_run`"), "{message}");
+}

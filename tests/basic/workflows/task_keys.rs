@@ -157,7 +157,7 @@ async fn flow_mails(flow: &Flow) {
     }
 }
 
-async fn the_refusal_of_a_detached_task_is_in_the_history_and_the_log(w: &World) {
+async fn a_refused_detached_task_is_a_dead_letter_and_in_the_history(w: &World) {
     use HistoryEventState::{Done, Failed};
 
     let fixture = WorkerFixture::new(w);
@@ -166,6 +166,9 @@ async fn the_refusal_of_a_detached_task_is_in_the_history_and_the_log(w: &World)
     handle.result(TIMEOUT).await.unwrap();
     assert_eq!(states(&fixture, &handle, HistoryEventKind::Enqueue).await, [Done, Done, Failed]);
     assert!(log(&handle).await.concat().starts_with("the detached task `step_mail` was not enqueued, because task"));
+    let kept = fixture.client.queue("default").dead_letters().list(10).await.unwrap();
+    assert_eq!(kept.len(), 1);
+    assert!(String::from_utf8_lossy(&w.record(&kept[0].id).await.payload).contains("goodbye"));
     worker.stop().await;
 }
 
@@ -199,7 +202,7 @@ async fn a_step_gets_the_small_result_of_a_pruned_task_and_an_error_for_a_large_
 
 on_all_stores! {
     a_step_gets_the_small_result_of_a_pruned_task_and_an_error_for_a_large_one,
-    the_refusal_of_a_detached_task_is_in_the_history_and_the_log,
+    a_refused_detached_task_is_a_dead_letter_and_in_the_history,
     a_workflow_moves_a_unique_task,
     a_step_that_another_task_has_done_ends_as_that_task_did,
     a_step_waits_for_the_owner_of_its_key_and_never_cancels_it,

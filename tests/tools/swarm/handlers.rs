@@ -181,7 +181,13 @@ pub(crate) async fn rated(
 }
 
 /// The retry delay is long enough for later tasks of the group to arrive.
-#[dtq::task(queue = "main", group = "{customer}", ordered(on_dead_letter = "release"), on_failure = in_order_failed, backoff = fixed("600ms"))]
+#[dtq::task(
+    queue = "main",
+    group = "{customer}",
+    ordered(on_dead_letter = "release"),
+    on_failure = in_order_failed,
+    backoff = fixed("600ms")
+)]
 pub(crate) async fn in_order(
     ctx: &Context,
     #[state] ledger: &Ledger,

@@ -67,6 +67,7 @@ const MODULES: &[(&str, &str)] = modules![
     "on_failure",
     "schedules",
     "attempt",
+    "refused",
     "successes",
     "cancellation",
     "consumer_groups",

@@ -247,6 +247,26 @@ async fn once_refund(ctx: &Context, #[state] probe: &Probe) -> Result<(), TaskEr
     notes_once(ctx, probe).await
 }
 
+#[dtq::task]
+async fn once_nested(ctx: &Context, inner_key: String) -> Result<u32, TaskError> {
+    Ok(ctx.once(format!("{inner_key}!"), HOUR, || ctx.once(inner_key.replace("same", "same!"), HOUR, seven)).await?)
+}
+
+async fn seven() -> Result<u32, TaskError> {
+    Ok(7)
+}
+
+async fn a_call_inside_one_with_the_same_key_fails_instead_of_waiting(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let result =
+        async |key: &str| once_nested::enqueue(key.into()).on(&fixture.client).await.unwrap().result(TIMEOUT).await;
+    assert_eq!(result("other").await.unwrap(), 7);
+    let error = result("same").await.unwrap_err();
+    assert!(error.failure().unwrap().message.contains("would wait for itself"), "{error}");
+    worker.stop().await;
+}
+
 async fn a_key_belongs_to_its_function_unless_it_is_shared(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
@@ -259,6 +279,7 @@ async fn a_key_belongs_to_its_function_unless_it_is_shared(w: &World) {
 }
 
 on_all_stores! {
+    a_call_inside_one_with_the_same_key_fails_instead_of_waiting,
     a_key_belongs_to_its_function_unless_it_is_shared,
     a_retry_does_not_repeat_what_was_done,
     the_reports_of_the_work_are_stored_with_its_result,

@@ -221,8 +221,8 @@ impl EnqueueOutcome {
 ///
 /// The idempotency key of a call that merges has no conflicts, because later calls change and replace its task.
 ///
-/// A row of an outbox or a committed request has no caller left to refuse. So the store keeps such a call as a dead
-/// letter, without its keys, order, delay, time to live and `on_failure` task.
+/// A row of an outbox, a committed request and a detached task have no caller to refuse. So the store keeps such a call
+/// as a dead letter, without its keys, order, delay, time to live and `on_failure` task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum KeyConflict {
@@ -467,9 +467,8 @@ pub enum Transition {
     },
     /// `running` to `queued`, with the same attempt number. The record keeps the failure. Until `delay` has passed, no
     /// task of the same group starts. Without a group, that is no task of the queue if only the queue has a rate, and
-    /// otherwise no task with this name. A cooldown that is already
-    /// running is never shortened. Afterwards, this task starts before the others of its group and priority, or before
-    /// all others if it has no group. Event: `Released`.
+    /// otherwise no task with this name. A cooldown that is already running is never shortened. Afterwards, this task
+    /// starts before the others of its group and priority, or before all others if it has no group. Event: `Released`.
     RateLimited {
         /// The length of the cooldown.
         delay: Duration,

@@ -114,7 +114,8 @@ buildable!(
         /// The step of a workflow that the task performs.
         #[doc(hidden)]
         pub step: Option<WorkflowStep>,
-        /// The schedule that enqueued this task, if its next run should replace the task's retries and cover its period.
+        /// The schedule that enqueued this task, if its next run should replace the task's retries and cover its
+        /// period.
         #[doc(hidden)]
         pub schedule: Option<String>,
         /// How long the call has waited in an outbox. That counts towards its time to live.

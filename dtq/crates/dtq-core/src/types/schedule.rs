@@ -261,8 +261,8 @@ impl ScheduleSpec {
         task
     }
 
-    /// Returns [`Schedule::covered_until`] after a run was enqueued. With [`MissedRunPolicy::All`], the period is left to
-    /// its task. Otherwise the next run covers it again, unless that task succeeds.
+    /// Returns [`Schedule::covered_until`] after a run was enqueued. With [`MissedRunPolicy::All`], the period is left
+    /// to its task. Otherwise the next run covers it again, unless that task succeeds.
     #[doc(hidden)]
     pub fn covered_after(&self, period: Period) -> Timestamp {
         if self.missed == MissedRunPolicy::All { period.end } else { period.start }

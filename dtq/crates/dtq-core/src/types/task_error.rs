@@ -97,8 +97,8 @@ impl TaskError {
     /// Reports that an external service has rate-limited the task, for example with HTTP status 429.
     ///
     /// For `delay`, which is capped at 24 hours, no worker starts a task of the same group. If the task has no group,
-    /// this applies to all tasks with its name, or to its whole queue if it shares the `rate` of that. This task then runs
-    /// again ahead of the others, without using up an attempt.
+    /// this applies to all tasks with its name, or to its whole queue if it shares the `rate` of that. This task then
+    /// runs again ahead of the others, without using up an attempt.
     pub fn rate_limited(delay: Duration, error: impl Into<BoxError>) -> Self {
         Self::new(error).with(Directive::RateLimited(delay.min(MAX_RATE_LIMITED)))
     }

@@ -45,8 +45,8 @@ pub(super) fn respond(site: &Site, texts: impl Stream<Item = String> + Send + 's
     (HEADERS, Extension(FilteredStream), body).into_response()
 }
 
-/// Turns a passing failure to open a stream into an empty stream. After any other status than 200, a browser would never
-/// connect again.
+/// Turns a passing failure to open a stream into an empty stream. After any other status than 200, a browser would
+/// never connect again.
 pub(super) async fn let_browsers_reconnect(request: Request, next: Next) -> Response {
     let path = request.uri().path();
     let is_stream = is_requested(request.headers()) && (path.ends_with("/events") || path.ends_with("/watch"));

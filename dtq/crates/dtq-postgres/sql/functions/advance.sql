@@ -115,11 +115,15 @@ END $$;
 CREATE FUNCTION create_detached(_queue queues, _call call, _step new_step, _payload bytea) RETURNS step_end
 LANGUAGE plpgsql AS $$
 DECLARE
-    _owner text := owner_of(_queue.id, '{idempotency}', _call.idempotency_key, _call.name);
     _outcome json := coalesce(task_of_key(_queue, _call, _payload), insert_task(_queue, _call, _payload));
 BEGIN
-    IF _owner IS NOT NULL AND _step.kind = 'detached' AND (_outcome ->> 'other_arguments')::boolean THEN
-        RETURN refusal_of_arguments(_step, _owner);
+    IF _outcome ->> 'conflict' IS NOT NULL THEN
+        PERFORM keep_refused(_queue, _call, _payload, _outcome ->> 'owner');
+        IF _step.kind = 'detached' AND _call.idempotency_key IS NOT NULL THEN
+            RETURN refusal_of_step(
+                _step, _outcome ->> 'owner',
+                'has its key, and has other arguments or has not succeeded: the call is now a dead letter');
+        END IF;
     END IF;
     RETURN NULL;
 END $$;

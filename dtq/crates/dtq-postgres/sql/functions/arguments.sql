@@ -72,8 +72,8 @@ BEGIN
     END LOOP;
 END $$;
 
--- Returns the size of JSON without the spaces that Postgres writes between its values, as other callers send it. Without
--- escaped quotes, the parts at odd positions between quotes are outside of strings.
+-- Returns the size of JSON without the spaces that Postgres writes between its values, as other callers send it.
+-- Without escaped quotes, the parts at odd positions between quotes are outside of strings.
 CREATE FUNCTION compact_size(_json text) RETURNS bigint IMMUTABLE
 RETURN (SELECT octet_length(_json) - sum(length(part) - length(replace(part, ' ', '')))
         FROM string_to_table(replace(replace(_json, repeat(chr(92), 2), ''), chr(92) || '"', ''), '"')

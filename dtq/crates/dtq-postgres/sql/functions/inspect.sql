@@ -142,8 +142,8 @@ BEGIN
     RETURN QUERY EXECUTE format(
         $page$SELECT id, replace(to_jsonb(major) #>> '{}', '+00:00', 'Z') || '_' || minor FROM (%s) AS parts
               ORDER BY major %2$s, minor %2$s LIMIT $5$page$,
-        (SELECT string_agg(format('(SELECT id, %1$I %3$s AS major, %2$I AS minor FROM %4$s WHERE queue = $1 AND %5$s %6$s
-                                    ORDER BY %1$I %7$s, %2$I %7$s LIMIT $5)',
+        (SELECT string_agg(format('(SELECT id, %1$I %3$s AS major, %2$I AS minor FROM %4$s
+                                    WHERE queue = $1 AND %5$s %6$s ORDER BY %1$I %7$s, %2$I %7$s LIMIT $5)',
                                   _columns[1], _columns[2], '- ' || _offsets[ordinality], _source, part,
                                   format(_range, '+ ' || _offsets[ordinality]), _direction), ' UNION ALL ')
          FROM unnest(_parts) WITH ORDINALITY AS part),

@@ -43,7 +43,7 @@ local function merge(q, priority, name, payload, options, how)
 end
 
 -- Returns the reply if another task has the idempotency key of the new task.
-function create.duplicate(q, name, payload, options)
+local function find_duplicate(q, name, payload, options)
   local task = options.idempotency_key and keys.find(q, name, options.idempotency_key)
   if not task then return nil end
   if not task.ended then workflows.join(q, task, options) end
@@ -135,7 +135,7 @@ function create.enqueue(q, priority, name, payload, options, text, how, refusal)
   end
 
   local tail = order.applies(options) and order.tail(q, name, options)
-  local duplicate = create.duplicate(q, name, payload, options)
+  local duplicate = find_duplicate(q, name, payload, options)
   if duplicate then return duplicate end
   local reply, is_successor = conflict(q, priority, name, payload, options, how, tail)
   if reply then return reply end

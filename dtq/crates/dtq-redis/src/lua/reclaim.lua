@@ -128,7 +128,8 @@ end
 local function unlist_expired(q)
   local checked = redis.call('GET', q.root .. 'dead_checked')
   local newest = queue.digits(math.max(0, q.now - tasks.DEAD_LETTER_RETENTION))
-  local entries = redis.call('XRANGE', q.root .. 'dead', checked and '(' .. checked or '-', newest, 'COUNT', queue.BATCH)
+  local oldest = checked and '(' .. checked or '-'
+  local entries = redis.call('XRANGE', q.root .. 'dead', oldest, newest, 'COUNT', queue.BATCH)
   for _, entry in ipairs(entries) do
     if tasks.is_lasting(q, entry[2][2]) then
       redis.call('SET', q.root .. 'dead_checked', entry[1])

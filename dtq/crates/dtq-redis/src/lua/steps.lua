@@ -10,6 +10,7 @@ local dead = require('dead')
 local flags = require('flags')
 local keys = require('keys')
 local queue = require('queue')
+local refused = require('refused')
 local tasks = require('tasks')
 local transfers = require('transfers')
 local workflows = require('workflows')
@@ -18,6 +19,7 @@ local steps = {}
 
 -- Why a step gets no task. In the message, each follows the id of the task that owns the key.
 local OTHER_ARGUMENTS = 'has the same key but other arguments: use another key, or pass the same arguments'
+local KEPT = 'has its key, and has other arguments or has not succeeded: the call is now a dead letter'
 local NOT_SHAREABLE = 'has the same key, and a step with a compensation cannot be shared: give each call its own key'
 
 -- Returns the end of a step that gets no task because of another one.
@@ -118,10 +120,8 @@ end
 
 -- `step`: the one that ends if the call is refused, or nil if it has no idempotency key.
 local function create_detached(q, call, step)
-  local duplicate = step and create.duplicate(q, call.name, call.payload, call.options)
-  local other = duplicate and string.match(duplicate, '_other (%S+)')
-  if other then return step, refuse(q, step, other, OTHER_ARGUMENTS) end
-  create_task(q, call)
+  local owner = refused.keep(q, (create_task(q, call)), call, call.payload, call.text)
+  if owner and step then return step, refuse(q, step, owner, KEPT) end
 end
 
 -- Enqueues a task of a workflow in the queue `name`. `call` has the arguments of `create.enqueue`. Returns the step,

@@ -1,7 +1,7 @@
 //! Counts tasks while workers change them.
 //!
-//! A store lists one status at a time. So a pass can miss a task that changes its status meanwhile, and work that a task
-//! hands on to another. Callers wait for a count of 0, so that one must be confirmed.
+//! A store lists one status at a time. So a pass can miss a task that changes its status meanwhile, and work that a
+//! task hands on to another. Callers wait for a count of 0, so that one must be confirmed.
 
 use std::time::Duration;
 

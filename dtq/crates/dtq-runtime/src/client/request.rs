@@ -56,8 +56,8 @@ impl Drop for CallGuard {
     }
 }
 
-/// Enqueues the tasks of a call, unless the call is invalid. `unchecked` is an option of the call that a workflow cannot
-/// have, if the caller does not know whether the task is one.
+/// Enqueues the tasks of a call, unless the call is invalid. `unchecked` is an option of the call that a workflow
+/// cannot have, if the caller does not know whether the task is one.
 pub(super) fn enqueue(call: Result<(Vec<NewTask>, Client), EnqueueError>, unchecked: Option<&'static str>) -> Request {
     Box::pin(async move {
         if CallGuard::intercept() {

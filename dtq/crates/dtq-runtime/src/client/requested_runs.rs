@@ -65,8 +65,8 @@ impl Schedules {
     /// Unless the schedule allows overlaps, they run one at a time and in order, before its next run.
     ///
     /// # Errors
-    /// The same as for [`periods`](Self::periods) and [`run_now`](Self::run_now). After an error of the store, the first
-    /// periods may have been enqueued.
+    /// The same as for [`periods`](Self::periods) and [`run_now`](Self::run_now). After an error of the store, the
+    /// first periods may have been enqueued.
     pub async fn backfill(
         &self,
         id: &ScheduleId,

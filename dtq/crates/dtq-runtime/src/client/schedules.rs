@@ -45,7 +45,11 @@ pub enum ScheduleError {
     #[error("schedule {0} kept changing during the call: try again")]
     Busy(ScheduleId),
     /// The range of a backfill has no past run, or too many.
-    #[error("schedule {id}: a backfill needs 1 to {} past runs, and this range has {}", Schedules::MAX_BACKFILL, if *.is_empty { "none: widen it" } else { "more: split it" })]
+    #[error(
+        "schedule {id}: a backfill needs 1 to {} past runs, and this range has {}",
+        Schedules::MAX_BACKFILL,
+        if *.is_empty { "none: widen it" } else { "more: split it" }
+    )]
     #[non_exhaustive]
     Range {
         /// The schedule.

@@ -373,8 +373,8 @@ impl Context {
     /// so the next attempt runs `work` again.
     ///
     /// While one attempt runs `work`, others with the same key wait. If that attempt loses its lease, one of
-    /// them runs `work`. The wait ends with the attempt's timeout at the latest. There is no deadlock
-    /// detection: do not nest calls with the same key, and use the same order for nested keys.
+    /// them runs `work`. The wait ends with the attempt's timeout at the latest. As with locks, nest different keys
+    /// in the same order everywhere.
     ///
     /// `work` can run twice only if it is interrupted before its result is stored, for example by a crash. To
     /// prevent duplicate effects in this case, pass the same key to the external service.

@@ -74,6 +74,11 @@ const MAX_PAUSE: Duration = Duration::from_secs(1);
 /// The start of each stored key, which its scope and a slash follow. Task names contain no slash.
 const KEY_PREFIX: &str = "dtq-once:";
 
+tokio::task_local! {
+    /// The stored keys of the calls whose work is being polled.
+    static OPEN_KEYS: Vec<String>;
+}
+
 /// The tasks that share the keys of `once`.
 #[derive(Clone, Copy)]
 pub(crate) enum Scope {
@@ -151,6 +156,11 @@ impl OnceResults {
         }
 
         let request = scope.request(lease, &key);
+        let mut open_keys = OPEN_KEYS.try_get().unwrap_or_default();
+        if open_keys.contains(&request.key) {
+            return Err(permanent(format!("ctx.once({key:?}) would wait for itself: give the inner call another key")));
+        }
+        open_keys.push(request.key.clone());
         let key_lock = lock(&self.keys).entry(request.key.clone()).or_default().clone();
         let mut local_result = key_lock.lock().await;
         let found = match &self.store {
@@ -166,7 +176,7 @@ impl OnceResults {
         let mut guard = ReleaseOnDrop(self.store.as_ref().map(|own| (own.store.clone(), release.clone())));
         let work = work().map_err(IntoTaskError::into_task_error);
         let work = async {
-            let value = work.await?;
+            let value = OPEN_KEYS.scope(open_keys, work).await?;
             // Once the result is stored, no attempt repeats the work's reports. The result is stored even if they fail.
             let _ = tokio::time::timeout(REPORTS_TIMEOUT, reporting.written()).await;
             Ok::<_, TaskError>(value)

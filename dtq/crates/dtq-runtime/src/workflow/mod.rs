@@ -193,8 +193,8 @@ impl Flow {
 
     /// Enqueues a detached task, which the workflow neither waits for nor cancels. A replay does not enqueue it again.
     ///
-    /// Like a step, the task does not start once the workflow is cancelled. If another task owns its idempotency key
-    /// with other arguments, it is refused, which the workflow's history shows.
+    /// Like a step, the task does not start once the workflow is cancelled. If its idempotency key belongs to a task
+    /// that has other arguments or has not succeeded, the call becomes a dead letter.
     #[track_caller]
     pub fn enqueue<T: Task>(&self, call: Call<T>) {
         let tasks = self.tasks(&call);

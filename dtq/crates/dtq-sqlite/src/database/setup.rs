@@ -15,8 +15,8 @@ use crate::errors::{JobError, JobResult};
 use crate::options::{SqliteOptions, Synchronous};
 use crate::schema;
 
-/// The writer copies the write-ahead log into the file when the log exceeds this size, and SQLite truncates the log to it
-/// afterwards. A larger value means fewer but longer copies.
+/// The writer copies the write-ahead log into the file when the log exceeds this size, and SQLite truncates the log to
+/// it afterwards. A larger value means fewer but longer copies.
 pub(super) const LOG_LIMIT: u32 = 16 << 20;
 /// The page cache of one connection, in KiB; negative by SQLite's convention.
 const CACHE_KIB: i64 = -32_768;

@@ -58,7 +58,7 @@ pub(super) fn within_depth(
 }
 
 /// Returns the reply for a task if another task has its idempotency key.
-pub(super) fn duplicate(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<Option<EnqueueOutcome>> {
+fn duplicate(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<Option<EnqueueOutcome>> {
     if let Some(idempotency) = &task.idempotency
         && let Some((owner, Some(head))) = txn.owner_for(&task.task, Kind::Idempotency, &idempotency.key)?
     {

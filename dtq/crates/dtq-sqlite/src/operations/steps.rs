@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 use dtq_core::store::{
-    CancelMode, EnqueueOutcome, FailureStage, HistoryEntry, MAX_STEPS_PER_TASK, RequeueMode, StepEnd,
+    CancelMode, EnqueueOutcome, FailureStage, HistoryEntry, MAX_STEPS_PER_TASK, Refusal, RequeueMode, StepEnd,
 };
 use dtq_core::types::{
     ErrorKind, EventKind, Lease, NewTask, QueueName, Status, StepKind, TaskId, Timestamp, WorkflowStep,
@@ -29,6 +29,7 @@ use crate::transaction::{EndedStep, QueueTxn, Txn, View};
 
 /// Why a step gets no task. Each text continues "not enqueued, because task ID".
 const OTHER_ARGUMENTS: &str = "has the same key but other arguments: use another key, or pass the same arguments";
+const KEPT: &str = "has its key, and has other arguments or has not succeeded: the call is now a dead letter";
 const NOT_SHAREABLE: &str =
     "has the same key, and a step with a compensation cannot be shared: give each call its own key";
 
@@ -364,13 +365,14 @@ impl QueueTxn<'_> {
     }
 
     fn create_detached(&mut self, call: &NewTask) -> JobResult<()> {
-        if let Some(step) = &call.step
-            && let Some(outcome) = enqueue::duplicate(self, call)?
-            && let Some((id, true)) = outcome.key_owner()
-        {
-            return self.refuse(step, LocalId::of(id), OTHER_ARGUMENTS);
+        let EnqueueOutcome::Refused(Refusal::Key { id, .. }) = enqueue::within_depth(self, call, None)? else {
+            return Ok(());
+        };
+        enqueue::keep_refused(self, call, &id)?;
+        match call.step.as_ref().filter(|_| call.idempotency.is_some()) {
+            Some(step) => self.refuse(step, LocalId::of(&id), KEPT),
+            None => Ok(()),
         }
-        enqueue::within_depth(self, call, None).map(drop)
     }
 
     fn create_step(&mut self, call: &NewTask, step: &WorkflowStep) -> JobResult<()> {

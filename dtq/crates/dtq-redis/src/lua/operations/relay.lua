@@ -11,10 +11,10 @@
 --   released:<token>  string: the same time, after the receipt was released
 --   relayed           string: the time of the latest call
 
-local attempt = require('attempt')
 local create = require('create')
 local protocol = require('protocol')
 local queue = require('queue')
+local refused = require('refused')
 local tasks = require('tasks')
 
 -- Returns the age of a receipt in ms, or nil if there is none.
@@ -29,22 +29,6 @@ local function receipt_age(call, token, retention)
   return 0
 end
 
--- Keeps a call as a dead letter, because its caller is gone and the task `owner` has its key. See `KeyConflict`.
-local function keep_refused(q, call, payload, owner)
-  local options = tasks.decode(call.options)
-  for _, name in ipairs({
-    'idempotency_key', 'key_retention', 'unique_key', 'unique_period', 'payload_hash', 'ordered', 'on_failure', 'ttl',
-    'dead_letter',
-  }) do
-    options[name] = nil
-  end
-  local task = create.reserve(q, tostring(call.priority), call.name, payload, options)
-  queue.event(q, 'queued', task.id, 1)
-  tasks.add_failure(q, task, 'permanent', 'its key belongs to task ' .. queue.full_id(q, owner)
-    .. ', which has other arguments or has not succeeded; requeue it to run it anyway')
-  attempt.fail(q, task)
-end
-
 -- Stores the task of a row and then its receipt, and returns the outcome. Each row is complete before the next begins,
 -- because an error in a later row does not undo it.
 local function relay(call, row, attachments)
@@ -57,8 +41,7 @@ local function relay(call, row, attachments)
     create.enqueue(q, task.priority, task.name, attachments[task.payload], tasks.decode(task.options), task.options,
       task.how)
   if is_new and not due_time then queue.notify(q) end
-  local owner = string.match(line, '^%S+ (%S+) %S+$')
-  if owner then keep_refused(q, task, attachments[task.payload], owner) end
+  refused.keep(q, line, task, attachments[task.payload], task.options)
   queue.close(q)
   redis.call('ZADD', call.root .. 'receipts', call.now_text, row.token)
   call.task_name = false

@@ -95,7 +95,9 @@ impl TaskComparison<'_> {
             }
         }
         for (path, difference) in differences((self.recorded, self.old), (self.current, self.new)) {
-            if let Some((severity, text)) = for_upgrade(&path, &difference) {
+            let is_declared = matches!(difference, Difference::ExtraField { is_denied: false })
+                && path.rsplit('.').next().is_some_and(|name| self.call.signature.def.removed.contains(&name));
+            if !is_declared && let Some((severity, text)) = for_upgrade(&path, &difference) {
                 self.add(severity, text);
             }
         }
@@ -213,12 +215,15 @@ impl TaskComparison<'_> {
     }
 }
 
+/// The path of a task's result.
+const RESULT: &str = "(result)";
+
 type Version<'a> = (&'a Shapes, &'a TaskShape);
 
 fn differences<'a>((writer, written): Version<'a>, (reader, read): Version<'a>) -> Vec<(String, Difference<'a>)> {
     let mut comparison = Comparison::new(writer, reader);
     comparison.arguments(&written.arguments, &read.arguments);
-    comparison.types("(result)", &written.result, &read.result);
+    comparison.types(RESULT, &written.result, &read.result);
     comparison.differences
 }
 
@@ -231,10 +236,9 @@ fn is_argument(path: &str) -> bool {
 fn for_upgrade(path: &str, difference: &Difference<'_>) -> Option<(Severity, String)> {
     let attribute = if is_argument(path) { "arg" } else { "serde" };
     let problem = match difference {
-        Difference::RenamedField | Difference::OtherVariantNames => return None,
-        Difference::MissingField(Field { if_missing: IfMissing::Default, .. }) => {
-            return Some((Severity::Compatible, format!("`{path}` is new; the previous version does not use it")));
-        }
+        Difference::RenamedField
+        | Difference::OtherVariantNames
+        | Difference::MissingField(Field { if_missing: IfMissing::Default, .. }) => return None,
         Difference::Incomparable { written, read } => {
             let remedy = "check that both versions read each value alike, and that any examples are constant";
             return Some((Severity::Unknown, format!("`{path}` has changed from `{written}` to `{read}`; {remedy}")));
@@ -254,7 +258,7 @@ fn for_upgrade(path: &str, difference: &Difference<'_>) -> Option<(Severity, Str
             format!("is missing in stored values; make it an `Option`, or add `#[{attribute}(default)]`")
         }
         Difference::ExtraField { is_denied: false } => {
-            format!("would lose its stored values; keep it, with `#[{attribute}(default)]`, until no task needs them")
+            "would lose its stored values; keep it, or declare that with the task's option `removed = [..]`".into()
         }
         Difference::ExtraField { is_denied: true } => {
             "is in stored values, which would be rejected; remove `deny_unknown_fields`".into()
@@ -285,8 +289,8 @@ fn for_upgrade(path: &str, difference: &Difference<'_>) -> Option<(Severity, Str
 /// Judges a difference when the previous version reads.
 fn for_rollback(path: &str, difference: &Difference<'_>) -> Option<(Severity, String)> {
     let problem = match difference {
-        // Unlike the tasks that it cannot decode, these would not wait for a new worker.
-        Difference::ReplacedField { written, read, is_silent: true } => {
+        // An unknown field stops a task until a new worker comes, but it is ignored in a result.
+        Difference::ReplacedField { written, read, is_silent: true } if path.starts_with(RESULT) => {
             let text = format!(
                 "would run without the value of `{path}`; first deploy it as `{read}` with the alias {written:?}"
             );
@@ -305,6 +309,7 @@ fn for_rollback(path: &str, difference: &Difference<'_>) -> Option<(Severity, St
         | Difference::OtherTag
         | Difference::MergedField(_)
         | Difference::ExtraField { is_denied: true } => format!("rejects `{path}`"),
+        Difference::ExtraField { .. } if !path.starts_with(RESULT) => format!("does not run the tasks with `{path}`"),
         Difference::MissingField(Field { if_missing: IfMissing::Error, .. }) => {
             format!("needs `{path}`")
         }

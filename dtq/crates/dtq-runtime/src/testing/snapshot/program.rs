@@ -39,7 +39,7 @@ impl Program {
 
 /// Builds the keys of a task.
 pub(super) struct SampleCall {
-    signature: Signature,
+    pub(super) signature: Signature,
     samples: FieldSamples,
 }
 
