@@ -26,7 +26,8 @@ pub fn workspace_dir() -> &'static Path {
 /// Returns the build output folder of the running test, such as `target/debug`.
 pub(crate) fn profile_dir() -> PathBuf {
     let test = std::env::current_exe().expect("the test binary's path");
-    test.ancestors().nth(2).expect("a test binary in `deps`").to_owned()
+    let has_lock = |folder: &&Path| folder.join(".cargo-lock").exists();
+    test.ancestors().find(has_lock).expect("a test binary that Cargo has built").to_owned()
 }
 
 /// Returns a folder in the build output that `generate` has filled. It is generated again when `source` changes.

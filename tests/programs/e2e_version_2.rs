@@ -21,7 +21,7 @@ async fn new_name(n: u64) -> u64 {
     n + 100
 }
 
-#[dtq::task]
+#[dtq::task(removed = ["quality"])]
 async fn shrink(photo: u64) -> String {
     format!("2: {photo}")
 }

@@ -80,7 +80,7 @@ async fn acts(ctx: &Context, folder: PathBuf, how: String) -> Result<u32, TaskEr
 }
 
 /// Drops itself.
-#[dtq::task]
+#[dtq::task(removed = ["how"])]
 async fn drops(ctx: &Context, folder: PathBuf) -> Result<(), TaskError> {
     for what in ["started", "ended"] {
         report(&folder, &format!("{what} {}", ctx.attempt()))?;

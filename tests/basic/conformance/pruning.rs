@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use dtq::store::{
-    ActionOutcome, AdvanceRequest, BATCH, EnqueueOutcome, PruneReport, PruneRequest, Report, Settlement, Transition,
+    ActionOutcome, AdvanceRequest, BATCH, KeyConflict, PruneReport, PruneRequest, Report, Settlement, Transition,
 };
 use dtq::types::{AuditAction, Status, TaskId};
 use dtq::{Client, ResultError};
-use dtq_tests::{TaskBuilder, World, existing, failure, on_all_stores, queue, task};
+use dtq_tests::{TaskBuilder, World, conflict, existing, failure, on_all_stores, queue, task};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -37,16 +37,22 @@ async fn are_kept<const N: usize>(w: &World, ids: [&TaskId; N]) -> Vec<bool> {
     kept
 }
 
+/// Returns true if a task with a key still has its payload.
+async fn is_whole(w: &World, id: &TaskId) -> bool {
+    w.record(id).await.payload == large().build().payload
+}
+
 async fn records_go_in_the_order_in_which_their_retention_ends(w: &World) {
-    let long = succeeded(w, large().retention(600 * MINUTE)).await;
+    let long = succeeded(w, large().key("kept for a day")).await;
+    let short = succeeded(w, large()).await;
     let older = succeeded(w, large()).await;
     let newer = succeeded(w, large()).await;
-    let short = succeeded(w, large().retention(10 * MINUTE)).await;
     assert_eq!(prune(w, 5 * SIZE).await.tasks, 0);
 
     let pruned = prune(w, 5 * SIZE / 2).await;
     assert_eq!((pruned.tasks, pruned.freed_bytes / SIZE, pruned.kept_bytes / SIZE), (2, 2, 2));
-    assert_eq!(are_kept(w, [&short, &older, &newer, &long]).await, [false, false, true, true]);
+    assert_eq!(are_kept(w, [&short, &older, &newer]).await, [false, false, true]);
+    assert!(is_whole(w, &long).await);
     assert_eq!(w.stats().await.succeeded, 4);
 
     let audit = Client::with_store(w.store()).queue("default").audit(None, 10).await.unwrap();
@@ -89,7 +95,7 @@ async fn a_task_with_a_key_loses_only_its_payload_and_still_deduplicates(w: &Wor
     assert!(record.payload.starts_with(b"\"pruned:") && record.result == Some("7".into()), "{record:?}");
     assert_eq!(w.record(&small).await.payload, task("a").build().payload);
     assert_eq!(w.enqueue_again(large().key("k")).await, existing(&keyed));
-    let other = EnqueueOutcome::Existing { id: keyed.clone(), other_arguments: true };
+    let other = conflict(&keyed, KeyConflict::OtherArguments);
     assert_eq!(w.enqueue_again(task("a").key("k")).await, other);
 
     let requeue = Client::with_store(w.store()).requeue([keyed, unique, small]).include_succeeded();
@@ -113,11 +119,11 @@ async fn requeued_tasks_do_not_count(w: &World) {
 }
 
 async fn expired_records_do_not_count(w: &World) {
-    let long = succeeded(w, large().retention(600 * MINUTE)).await;
+    let long = succeeded(w, large().key("kept for a day")).await;
     for _ in 0..3 {
-        succeeded(w, large().retention(MINUTE)).await;
+        succeeded(w, large()).await;
     }
-    w.advance(2 * MINUTE);
+    w.advance(61 * MINUTE);
     let pruned = prune(w, 3 * SIZE / 2).await;
     assert_eq!((pruned.tasks, pruned.kept_bytes / SIZE), (0, 1));
     assert_eq!(w.status(&long).await, Status::Succeeded);
@@ -137,22 +143,22 @@ async fn more_records_than_one_call_deletes_are_pruned(w: &World) {
 
 async fn new_records_that_expire_sooner_still_go_first(w: &World) {
     let mut long = Vec::new();
-    for _ in 0..3 {
-        long.push(succeeded(w, large().retention(600 * MINUTE)).await);
+    for key in ["a", "b", "c"] {
+        long.push(succeeded(w, large().key(key)).await);
     }
     assert_eq!(prune(w, 5 * SIZE / 2).await.tasks, 1);
     let short = succeeded(w, large()).await;
     assert_eq!(prune(w, 5 * SIZE / 2).await.tasks, 1);
-    assert_eq!(are_kept(w, [&long[1], &long[2], &short]).await, [true, true, false]);
+    assert!(is_whole(w, &long[1]).await && is_whole(w, &long[2]).await && w.get(&short).await.is_none());
 }
 
 async fn records_below_the_minimum_age_stay_and_block_no_older_one(w: &World) {
-    let old = succeeded(w, large().retention(600 * MINUTE)).await;
+    let old = succeeded(w, large().key("kept for a day")).await;
     w.advance(10 * MINUTE);
     let new = succeeded(w, large()).await;
     let request = PruneRequest { queue: queue("default"), keep: Some(0), min_age: 5 * MINUTE, actor: None };
     assert_eq!(w.store().prune(request.clone()).await.unwrap().report.kept_bytes / SIZE, 1);
-    assert_eq!(are_kept(w, [&old, &new]).await, [false, true]);
+    assert!(!is_whole(w, &old).await && is_whole(w, &new).await);
     w.advance(5 * MINUTE);
     assert_eq!(w.store().prune(request).await.unwrap().report.tasks, 1);
 }

@@ -149,10 +149,10 @@ async fn the_idempotency_key_of_a_task_holds_across_plans(t: &TestApp) {
     let refused = invoice::enqueue(7).queue(PAID_PLAN).await.unwrap_err().to_string();
     assert!(refused.contains("move the key to a workflow"), "{refused}");
 
-    for plan in [FREE_PLAN, PAID_PLAN] {
-        summarize_once::enqueue(7, plan.name.into()).await.unwrap();
-        let _ = t.drain().await;
-    }
+    summarize_once::enqueue(7, FREE_PLAN.name.into()).await.unwrap();
+    let _ = t.drain().await;
+    let again = summarize_once::enqueue(7, PAID_PLAN.name.into()).await;
+    assert!(matches!(again, Err(EnqueueError::OtherArguments { .. })), "{again:?}");
     assert_eq!(t.client().queue(FREE_PLAN.name).stats().await.unwrap().succeeded, 1);
     assert_eq!(t.client().queue(PAID_PLAN.name).stats().await.unwrap().succeeded, 0);
 }

@@ -35,10 +35,10 @@ async fn claim_late_steps(fixture: &WorkerFixture<'_>, queues: &[&str], count: u
     worker.stop().await;
 }
 
-/// Resumes a workflow, and returns the reason of its cancellation.
-async fn cancellation<T>(fixture: &WorkerFixture<'_>, handle: &Handle<T>) -> String {
+/// Resumes a workflow, and returns the message of its failure.
+async fn late_failure<T>(fixture: &WorkerFixture<'_>, handle: &Handle<T>) -> String {
     let worker = worker_for(fixture, &["default", "late", "children"]).await;
-    let record = fixture.reaches(handle, Status::Cancelled).await;
+    let record = fixture.reaches(handle, Status::DeadLettered).await;
     worker.stop().await;
     record.last_failure().unwrap().message.clone()
 }
@@ -62,7 +62,7 @@ async fn neither_a_pivot_nor_another_step_starts_after_the_deadline(w: &World) {
     let handle = saga_ship_or_refund::enqueue().on(&fixture.client).await.unwrap();
     pass_deadline(w, &fixture, &handle, "step_dispatch, step_note").await;
     claim_late_steps(&fixture, &["late"], 2).await;
-    assert_eq!(cancellation(&fixture, &handle).await, "its timeout of 30m has passed");
+    assert_eq!(late_failure(&fixture, &handle).await, "its timeout of 30m has passed");
     assert_eq!(fixture.probe.notes(), ["charge", "refund"]);
 
     // As after any cancellation by a workflow, the key is free.
@@ -85,7 +85,7 @@ async fn a_late_claim_that_is_released_does_not_count_as_a_start(w: &World) {
     w.release(&claim_pivot(w, "w2").await).await;
 
     claim_late_steps(&fixture, &["late"], 2).await;
-    cancellation(&fixture, &handle).await;
+    late_failure(&fixture, &handle).await;
     assert_eq!(fixture.probe.notes(), ["charge", "refund"]);
 }
 
@@ -159,7 +159,7 @@ async fn assert_only_needed_results_are_retried(w: &World, snoozes: bool) {
     let fixture = WorkerFixture::new(w);
     let handle = saga_with_retries::enqueue(snoozes).on(&fixture.client).await.unwrap();
     attempt_twice(w, &fixture, 3).await;
-    cancellation(&fixture, &handle).await;
+    late_failure(&fixture, &handle).await;
     let notes = ["mail", "flight", "hotel", "undo flight", "undo hotel"];
     assert_eq!(notes.map(|what| fixture.probe.count(what)), [1, 1, 2, 1, 1]);
 }
@@ -213,9 +213,9 @@ async fn a_child_has_the_deadline_of_its_parent_even_while_that_is_paused(w: &Wo
     fixture.client.queue("default").pause("").await.unwrap();
     w.advance(HOUR);
 
-    assert_eq!(cancellation(&fixture, &child).await, "the timeout of its workflow has passed");
+    assert_eq!(late_failure(&fixture, &child).await, "the timeout of its workflow has passed");
     fixture.client.queue("default").resume("").await.unwrap();
-    assert_eq!(cancellation(&fixture, &handle).await, "its timeout of 30m has passed");
+    assert_eq!(late_failure(&fixture, &handle).await, "its timeout of 30m has passed");
     assert_eq!(fixture.probe.notes(), ["undo child"]);
 }
 

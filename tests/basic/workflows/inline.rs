@@ -343,7 +343,7 @@ async fn a_workflow_that_waits_for_a_slot_keeps_its_timers_signals_timeout_and_t
     assert_eq!(signalled.result(TIMEOUT).await.unwrap(), "signal");
     w.advance(Duration::from_secs(60));
     assert_eq!(timed.result(TIMEOUT).await.unwrap(), "timer");
-    fixture.reaches(&late, Status::Cancelled).await;
+    fixture.reaches(&late, Status::DeadLettered).await;
     eventually("it has ticked", async || (stored_history(w, &ticking).await.0 == 3).then_some(())).await;
     fixture.reaches(&ticking, Status::Queued).await;
     // It has gone to the end again. Further events must wait, so it stays before this task.
@@ -477,7 +477,7 @@ async fn the_deadline_stops_a_step(w: &World) {
     let handle = flow_inline_wait::enqueue().timeout(Duration::from_secs(2)).on(&fixture.client).await.unwrap();
     fixture.probe.wait_for("waits", 1).await;
     w.advance(Duration::from_secs(2));
-    let record = fixture.reaches(&handle, Status::Cancelled).await;
+    let record = fixture.reaches(&handle, Status::DeadLettered).await;
     assert_eq!(record.last_failure().unwrap().message, "its timeout of 2s has passed");
     assert_eq!(fixture.probe.notes(), ["before", "waits", "cancelled"]);
     worker.stop().await;
@@ -571,6 +571,50 @@ async fn a_lost_lease_uses_an_attempt_of_the_running_step(w: &World) {
     for worker in workers {
         worker.stop().await;
     }
+}
+
+#[dtq::task(inline, max_attempts = 1)]
+async fn inline_only_once(#[state] probe: &Probe) {
+    probe.note("once");
+    probe.gate().await;
+}
+
+#[dtq::task]
+async fn flow_only_once(flow: &Flow) -> Result<(), TaskError> {
+    Ok(flow.run(inline_only_once::enqueue()).await?)
+}
+
+async fn a_lost_attempt_counts_although_the_next_worker_writes_nothing(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let handle = flow_only_once::enqueue().on(&fixture.client).await.unwrap();
+    // This worker acts as if it had crashed.
+    let mut config = WorkerFixture::config().concurrency(1).lease(HOUR);
+    config.heartbeat = HOUR;
+    config.poll = HOUR;
+    let lost = fixture.worker_with(config).await;
+    fixture.probe.wait_for("once", 1).await;
+
+    // Its successor is blocked, as after a change without a patch.
+    w.advance(2 * HOUR);
+    let reclaim = Claim { sweep: true, worker: dtq_tests::worker("other"), ..claim_request(1) };
+    let reclaimed = eventually("the workflow is reclaimed", async || {
+        w.advance(Duration::from_secs(4));
+        let mut deliveries = w.store().claim(reclaim.clone()).await.unwrap().deliveries;
+        let resumptions = Claim { kind: dtq::store::ClaimKind::Resumptions, ..reclaim.clone() };
+        if deliveries.is_empty() {
+            deliveries = w.store().claim(resumptions).await.unwrap().deliveries;
+        }
+        deliveries.pop()
+    })
+    .await;
+    w.retry(&reclaimed, Duration::ZERO).await;
+
+    let worker = fixture.worker().await;
+    assert!(dead_letter(&fixture, &handle).await.contains("its worker was lost"));
+    assert_eq!(fixture.probe.count("once"), 1);
+    fixture.probe.open(1);
+    lost.stop().await;
+    worker.stop().await;
 }
 
 async fn steps_that_may_have_crashed_their_worker_run_one_at_a_time(w: &World) {
@@ -677,7 +721,7 @@ async fn a_result_that_the_deadline_has_cut_short_does_not_complete_the_workflow
     let handle = flow_inline_late::enqueue().timeout(timeout).on(&fixture.client).await.unwrap();
     eventually("the step runs", async || log(&handle).await.pop()).await;
     w.advance(timeout);
-    fixture.reaches(&handle, Status::Cancelled).await;
+    fixture.reaches(&handle, Status::DeadLettered).await;
     worker.stop().await;
 }
 
@@ -797,6 +841,7 @@ on_all_stores! {
     a_signal_during_a_step_is_seen_after_it_and_repeats_nothing,
     a_cancellation_reaches_a_step_and_keeps_a_late_result,
     the_deadline_stops_a_step,
+    a_lost_attempt_counts_although_the_next_worker_writes_nothing,
     steps_that_may_have_crashed_their_worker_run_one_at_a_time,
     a_workflow_knows_the_time_although_middleware_has_delayed_it,
     a_shutdown_drains_a_step_and_starts_no_further_one,

@@ -102,7 +102,7 @@ async fn a_timeout_spans_all_rounds_and_starts_again_with_a_requeue(w: &World) {
         eventually("it sleeps", sleeps).await;
         worker = an_hour_later(w, &fixture, worker).await;
     }
-    fixture.reaches(&handle, Status::Cancelled).await;
+    fixture.reaches(&handle, Status::DeadLettered).await;
     assert_eq!(outcome(requeue_of(&fixture, &handle)).await, ActionOutcome::Done);
     eventually("it sleeps again", sleeps).await;
     worker.stop().await;
@@ -322,7 +322,7 @@ async fn a_cancelled_saga_refuses_calls_of_its_key_until_it_is_undone(w: &World)
     worker.stop().await;
     handle.cancel("").await.unwrap();
     let refusal = call().await.unwrap_err();
-    assert!(matches!(&refusal, EnqueueError::InProgress { id, .. } if id == handle.id()), "{refusal}");
+    assert!(matches!(&refusal, EnqueueError::BeingCancelled { id, .. } if id == handle.id()), "{refusal}");
 
     let worker = fixture.worker().await;
     fixture.reaches(&handle, Status::Cancelled).await;

@@ -138,6 +138,14 @@ async fn flow_calls_its_child_again(flow: &Flow, valve: u32, compensates: bool) 
     flow.run(flow_keyed_close::enqueue(valve, compensates)).await.ok()
 }
 
+/// Returns the task that has the key of a call, however that task has ended.
+fn task_with_key<T>(reply: Result<Handle<T>, EnqueueError>) -> TaskId {
+    match reply {
+        Err(EnqueueError::NotSucceeded { id, .. }) => id,
+        reply => reply.unwrap().id().clone(),
+    }
+}
+
 async fn a_dropped_child_starts_again_unless_it_has_compensated(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
@@ -153,8 +161,8 @@ async fn a_dropped_child_starts_again_unless_it_has_compensated(w: &World) {
 
         let closer = worker_for(&fixture, &["other"]).await;
         assert_eq!(parent.result(TIMEOUT).await.unwrap(), (!compensates).then_some(valve));
-        let duplicate = flow_keyed_close::enqueue(valve, compensates).on(&fixture.client).await.unwrap();
-        assert_eq!(duplicate.id(), child.id());
+        let duplicate = flow_keyed_close::enqueue(valve, compensates).on(&fixture.client).await;
+        assert_eq!(&task_with_key(duplicate), child.id());
         closer.stop().await;
     }
     worker.stop().await;
@@ -183,8 +191,8 @@ async fn a_dropped_child_keeps_its_key_if_its_own_child_has_compensated(w: &Worl
         fixture.probe.open(1);
         cancel(&fixture, &root).await;
 
-        let again = flow_keyed_wrapper::enqueue(valve, compensates).on(&fixture.client).await.unwrap();
-        assert_eq!(again.id() == child.id(), compensates);
+        let again = flow_keyed_wrapper::enqueue(valve, compensates).on(&fixture.client).await;
+        assert_eq!(task_with_key(again) == *child.id(), compensates);
     }
     worker.stop().await;
 }

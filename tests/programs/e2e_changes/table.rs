@@ -14,10 +14,10 @@ changes! {
     reorder_arguments: "compatible"
         { [] (_a: u8, _b: bool) {} call(1, true) }
         { [] (_b: bool, _a: u8) {} call(true, 1) }
-    add_option: "compatible"
+    add_option: "prevents a rollback"
         { [] (_id: u32) {} call(1) }
         { [] (_id: u32, _note: Option<u8>) {} call(1, Some(2)) }
-    add_default: "compatible"
+    add_default: "prevents a rollback"
         { [] (_id: u32) {} call(1) }
         { [] (_id: u32, #[arg(default)] _note: u8) {} call(1, 2) }
     add_required: "breaking"
@@ -29,6 +29,9 @@ changes! {
     remove_default: "breaking"
         { [] (#[arg(default)] _id: u32) {} call(1) }
         { [] (ctx: &Context) { assert!(!has_stored(ctx, "id").await); } call() }
+    declare_removal: "compatible"
+        { [] (#[arg(default)] _id: u32) {} call(1) }
+        { [removed = ["id"]] () {} call() }
     replace_list_with_default: "breaking"
         { [] (#[arg(default)] _ids: Vec<u32>) {} call(vec![1]) }
         { [] (#[arg(default)] id: u32) { assert_eq!(id, 1); } call(1) }
@@ -89,7 +92,7 @@ changes! {
     add_field: "breaking"
         { [] (_items: Vec<Item>) {} call(vec![Item { id: 1 }]) struct Item { id: u8 } }
         { [] (_items: Vec<Item>) {} call(vec![Item { id: 1, n: 2 }]) struct Item { id: u8, n: u8 } }
-    add_field_with_default: "compatible"
+    add_field_with_default: "prevents a rollback"
         { [] (_items: Vec<Item>) {} call(vec![Item { id: 1 }]) struct Item { id: u8 } }
         { [] (_items: Vec<Item>) {} call(vec![Item { id: 1, n: 2 }]) struct Item { id: u8, #[serde(default)] n: u8 } }
     add_field_to_strict_type: "prevents a rollback"
@@ -131,7 +134,7 @@ changes! {
             #[serde(tag = "type")] enum Pay { Cash, Card { id: u8 } } }
         { [] (_pay: Pay) {} call(Pay::Card { id: 1, n: 2 })
             #[serde(tag = "type")] enum Pay { Cash, Card { id: u8, n: u8 } } }
-    add_tagged_option: "compatible"
+    add_tagged_option: "prevents a rollback"
         { [] (_pay: Pay) {} call(Pay::Card { id: 1 })
             #[serde(tag = "type")] enum Pay { Cash, Card { id: u8 } } }
         { [] (_pay: Pay) {} call(Pay::Card { n: Some(2), id: 1 })
@@ -208,7 +211,7 @@ changes! {
     move_unique_task: "breaking"
         { [unique] () {} call() }
         { [unique, queue = "mail"] () {} call() }
-    add_option_to_key: "compatible"
+    add_option_to_key: "prevents a rollback"
         { [unique] (_id: u32) {} call(1) }
         { [unique] (_id: u32, _note: Option<u8>) {} call(1, None) }
     add_default_to_key: "breaking"
@@ -217,7 +220,7 @@ changes! {
     add_field_to_key: "breaking"
         { [unique] (_items: Vec<Item>) {} call(vec![Item { id: 1 }]) struct Item { id: u8 } }
         { [unique] (_items: Vec<Item>) {} call(vec![Item { id: 1, n: None }]) struct Item { id: u8, n: Option<u8> } }
-    add_default_beside_key: "compatible"
+    add_default_beside_key: "prevents a rollback"
         { [unique = "a-{id}"] (_id: u32) {} call(1) }
         { [unique = "a-{id}"] (_id: u32, #[arg(default)] _note: u8) {} call(1, 0) }
     rename_argument_of_key: "prevents a rollback"
@@ -230,7 +233,7 @@ changes! {
         { [unique = "a-{id}"] (_id: u32) {} call(1) }
         { [unique = "a-{id}"] (_id: Id) {} call(Id(1))
             #[derive(Debug, thiserror::Error)] #[error("#{0}")] struct Id(u32); }
-    rename_option_with_alias: "breaking"
+    rename_option_with_alias: "prevents a rollback"
         { [] (id: Option<u32>) { assert!(id.is_some()); } call(Some(1)) }
         { [] (#[arg(alias = "id")] _order: Option<u64>) {} call(Some(1)) }
     merge_arguments: "breaking"
@@ -240,7 +243,7 @@ changes! {
         { [] (_item: Item) {} call(Item { n: None })
             struct Item { #[serde(skip_serializing_if = "Option::is_none")] n: Option<u8> } }
         { [] (_item: Item) {} call(Item { n: None }) struct Item { #[serde(with = "Option")] n: Option<u8> } }
-    add_skipped_field_to_key: "compatible"
+    add_skipped_field_to_key: "prevents a rollback"
         { [unique] (_item: Item) {} call(Item {}) struct Item {} }
         { [unique] (_item: Item) {} call(Item { n: None })
             struct Item { #[serde(skip_serializing_if = "Option::is_none")] n: Option<u8> } }

@@ -11,7 +11,7 @@ use super::real_time::{Connection, PATIENCE, Server};
 /// by the search for lost tasks, for which each run would have to wait several seconds.
 const LASTING_KEYS: &str = "turn alerted audit backlog cleanup clock counted counters declarations events expiry \
                             finished keyed large limits declared_limits overrides overridden paused_groups next others \
-                            priorities prunable relayed resume schedules series sweep wake watch";
+                            format dead_checked priorities prunable relayed resume schedules series sweep wake watch";
 
 pub(crate) struct Redis {
     server: RedisServer,

@@ -237,10 +237,9 @@ mod redis {
             w.server().command::<()>(&["CONFIG", "SET", name, value]);
             let ended = ProgramFixture::new(&w).dtq(&["doctor", "--json"]);
             assert_eq!(ended.code, Some(1), "{ended:?}");
-            let look = json_lines(&ended.out).into_iter().find(|look| look["remedy"].is_string()).unwrap();
-            assert_eq!(look["check"], "store", "{look}");
-            assert!(look["facts"]["Error"].as_str().unwrap().contains(problem), "{look}");
-            assert!(look["remedy"].as_str().unwrap().contains("configuration file"), "{look}");
+            let look = json_lines(&ended.out).remove(0);
+            assert_eq!((&look["level"], &look["check"]), (&"problem".into(), &"store".into()), "{look}");
+            assert!(look["message"].as_str().unwrap().contains(problem), "{look}");
         }
     }
 }

@@ -176,7 +176,8 @@ async fn an_unreadable_delayed_task_is_one_dead_letter(w: &World) {
 }
 
 async fn a_worker_logs_a_damaged_task(w: &World) {
-    let id = w.enqueue(task("quick").delay(DELAY)).await;
+    // On Redis, only a delayed task has a record. On SQLite, another process does not see the test's clock.
+    let id = w.enqueue(task("quick").delay(if w.is_redis() { DELAY } else { Duration::ZERO })).await;
     if w.is_postgres() {
         return assert_rejected(w, r#"UPDATE tasks SET metadata = '{"a":1}'"#);
     }

@@ -146,7 +146,7 @@ fn void_keys_are_found_and_shrunk() {
         .map(|operation| if let Operation::Enqueue(tasks) = operation { tasks.len() } else { 9 })
         .sum();
     assert_eq!(tasks, 2, "not the shortest sequence: {operations:?}");
-    assert!(why.contains("idempotency key") && why.contains("InProgress"), "{why}");
+    assert!(why.contains("idempotency key") && why.contains("Conflict"), "{why}");
 }
 
 #[test]

@@ -101,7 +101,7 @@ async fn a_replica_without_the_library_can_be_read_and_a_new_worker_waits_for_it
 async fn draining_a_full_server_makes_room_for_new_tasks() {
     let w = World::redis_with(&["--maxmemory", "20mb"]).await;
     let client = w.client();
-    let large = || task("quick").payload(format!(r#"{{"n":1,"unused":"{}"}}"#, "x".repeat(5000)));
+    let large = || task("quick").payload(format!(r#"{{"n":1{}}}"#, " ".repeat(5000)));
     let pair = |_| [large().build(), large().key(uuid::Uuid::new_v4().to_string()).build()];
     let enqueue = |count| client.enqueue_raw((0..count / 2).flat_map(pair).collect());
     let keyed = async || client.enqueue_raw(vec![large().key("k").build()]).await.unwrap().remove(0).unwrap();
@@ -240,7 +240,7 @@ async fn no_more_connections() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_user_with_few_rights_works_without_trouble() {
     let mut site = Site::new().await;
-    let rights = ["ACL", "SETUSER", "small", "on", ">pw", "~dtq:*", "&dtq:*", "+@all", "-@dangerous", "-@admin"];
+    let rights = ["ACL", "SETUSER", "small", "on", ">pw", "~dtq:*", "&dtq:*", "+@all", "-@dangerous", "+info"];
     let _: () = site.server.command(&rights);
     site.fixture.url = site.proxy.url().replace("redis://", "redis://small:pw@");
     let program = site.worker(&[]).await;

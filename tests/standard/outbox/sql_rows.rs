@@ -44,7 +44,7 @@ async fn a_row_that_will_not_run_as_written_is_logged(w: &World) {
         f.db.insert_row(DEFAULT, "echo", payload, r#"{"idempotency_key": "k"}"#).await;
     }
     let log = logs_of(f.relay());
-    assert_eq!(log.matches("a task with different arguments has its key").count(), 1, "{log}");
+    assert_eq!(log.matches("outbox row kept as a dead letter").count(), 1, "{log}");
 }
 
 async fn the_options_are_those_of_the_http_api(w: &World) {

@@ -336,8 +336,14 @@ async fn tasks_wait_for_a_worker_that_has_their_key(w: &World) {
     worker.stop().await;
 }
 
-async fn without_a_key_ring_front_ends_still_redact_secrets(w: &World) {
-    let service = Service::new(w, None);
+async fn without_a_key_a_secret_is_refused(w: &World) {
+    let refused = Service::new(w, None).app(&["enqueue", "echo", &json!({ "token": MARKER }).to_string()]);
+    assert!(refused.code == Some(2) && refused.err.contains("DTQ_ENCRYPTION_KEYS=none"), "{refused:?}");
+    assert_eq!(w.stats().await.unfinished(), 0);
+}
+
+async fn without_encryption_front_ends_still_redact_secrets(w: &World) {
+    let service = Service::new(w, Some("none"));
     let worker = service.start_worker().await;
     service.run_tasks().await;
     let workflow = service.enqueue("relay", &json!({ "token": MARKER, "rounds": 2 }));
@@ -469,7 +475,8 @@ on_all_stores! {
     the_api_encrypts_the_secrets_of_a_new_task,
     a_waiting_workflow_survives_a_key_rotation,
     tasks_wait_for_a_worker_that_has_their_key,
-    without_a_key_ring_front_ends_still_redact_secrets,
+    without_a_key_a_secret_is_refused,
+    without_encryption_front_ends_still_redact_secrets,
     the_standalone_binary_requeues_with_a_redacted_secret,
     the_program_requeues_with_a_redacted_secret,
     the_api_requeues_with_a_redacted_secret,

@@ -17,8 +17,8 @@ impl Site {
 
     fn run(&self, version: &str, arguments: &[&str]) -> Value {
         let url = format!("sqlite:{}/tasks.db", self.0.path().display());
-        serde_json::from_str(&stdout_of(Program::command_of(version, arguments).env("DTQ_URL", url)))
-            .unwrap_or_default()
+        let variables = [("DTQ_URL", &*url), ("DTQ_ENCRYPTION_KEYS", "none")];
+        serde_json::from_str(&stdout_of(Program::command_of(version, arguments).envs(variables))).unwrap_or_default()
     }
 
     fn snapshot(&self, version: &str, setting: &str) -> ProcessOutput {
@@ -61,6 +61,8 @@ fn each_verdict_agrees_with_two_real_versions() {
         let observed = match (works(&upgrade) && !has_other_key && have_lost_values[name] == false, works(&rollback)) {
             (false, _) => "breaking",
             (true, false) => "prevents a rollback",
+            // To keep its key, this call leaves out the new value that the previous version would not run.
+            (true, true) if name.ends_with("_to_key") => "prevents a rollback",
             (true, true) => "compatible",
         };
         let is_reported =

@@ -19,12 +19,11 @@ const MOMENT: Duration = Duration::from_millis(1);
 const BAD: u8 = 1;
 
 /// A queue for each chore, with the condition on `tasks` or `requests` under which the chore is still to be done.
-const CHORES: [(&str, &str); 9] = [
+const CHORES: [(&str, &str); 8] = [
     ("delay", "tasks WHERE status = 'delayed'"),
     ("expiry", "tasks WHERE status = 'queued'"),
     ("group", "tasks WHERE status = 'queued'"),
     ("resumption", "tasks WHERE status = 'delayed'"),
-    ("hold", "tasks JOIN order_members ON task = id WHERE held_until IS NOT NULL"),
     ("lease", "tasks WHERE attempt = 1"),
     ("record", "tasks WHERE true"),
     ("cancel", "tasks WHERE status = 'delayed'"),
@@ -48,7 +47,7 @@ async fn prepare(name: &str, url: &str, sql: &SqlSession) -> anyhow::Result<Task
             "delay" | "resumption" => call.delay(MOMENT).await?,
             "expiry" => call.ttl(MOMENT).await?,
             "group" => call.ttl(MOMENT).group("7").await?,
-            "cancel" | "hold" => call.delay(HOUR).await?,
+            "cancel" => call.delay(HOUR).await?,
             _ => call.await?,
         };
         if name == "cancel" {
@@ -70,9 +69,6 @@ async fn prepare(name: &str, url: &str, sql: &SqlSession) -> anyhow::Result<Task
         "resumption" => drop(sql.run(&format!(
             "UPDATE tasks SET workflow_started = true WHERE {own};
              INSERT INTO workflows (task, queue, resume_at) SELECT id, queue, due_at FROM tasks WHERE {own}"
-        ))),
-        "hold" => drop(sql.run(&format!(
-            "INSERT INTO order_members SELECT id, id, enqueued_at, queue, false, priority, name FROM tasks WHERE {own}"
         ))),
         _ => {}
     }
@@ -97,8 +93,6 @@ async fn each_queue_goes_on_without_its_bad_item(fault: &str, error: &str) -> an
          CREATE TRIGGER old AFTER UPDATE OR DELETE ON tasks
          FOR EACH ROW WHEN (OLD.priority = {BAD} AND OLD.queue <> {cleanup})
          EXECUTE FUNCTION public.fault();
-         CREATE TRIGGER old AFTER DELETE ON order_members
-         FOR EACH ROW WHEN (OLD.key = '{BAD}') EXECUTE FUNCTION public.fault();
          CREATE TRIGGER old AFTER UPDATE ON totals
          FOR EACH ROW WHEN (OLD.queue = {cleanup}) EXECUTE FUNCTION public.fault()"
     ));

@@ -192,14 +192,16 @@ async fn what_cannot_work_names_its_remedy() -> anyhow::Result<()> {
 async fn other_arguments_for_an_idempotency_key_are_reported() -> anyhow::Result<()> {
     let f = Fixture::new().await;
     let mut connection = f.pool.acquire().await?;
-    // The key belongs to a request at first, and then to a task.
-    for _ in 0..2 {
-        for (cents, differs) in [(500, false), (700, true), (500, false)] {
-            let handle = echo::enqueue(cents).idempotency_key("order-1").in_transaction(&mut connection).await?;
-            assert_eq!(handle.payload_differs(), differs);
-        }
-        let _ = f.drain().await;
-    }
+    let mut call = async |cents| echo::enqueue(cents).idempotency_key("order-1").in_transaction(&mut connection).await;
+    // The key belongs to a request at first, so the conflict shows only after the commit.
+    let [first, other, same] = [call(500).await?, call(700).await?, call(500).await?];
+    let _ = f.drain().await;
+    assert_eq!(same.merged_into().await?.as_ref(), Some(first.id()));
+    assert_eq!(other.status().await?, Some(Status::DeadLettered));
+
+    let refused = call(700).await;
+    assert!(matches!(&refused, Err(EnqueueError::OtherArguments { id, .. }) if id == first.id()), "{refused:?}");
+    call(500).await?;
     Ok(())
 }
 

@@ -90,7 +90,7 @@ async fn a_declaration_gives_the_group_the_order_the_failure_handler_and_the_sec
     w.fail(&w.drain(claim()).await[0]).await;
     let mut next: Vec<_> = w.drain(claim()).await.into_iter().map(|delivery| delivery.task).collect();
     next.sort();
-    assert_eq!(next, ["web_hook", "web_hook_failed"]);
+    assert_eq!(next, ["web_hook_failed"], "the dead letter holds its group");
 }
 
 async fn an_idempotency_key_has_one_task(w: &World) {

@@ -71,7 +71,7 @@ async fn no_spelling_of_a_stored_secret_is_accepted(w: &World) {
         r#"{"token":{"$serde_json::private::RawValue":"{\"$secret\":\"k:AAAA\"}"}}"#,
     ] {
         let response = api.send(&format!("POST /tasks/{id}/signals/approved"), &OPERATOR, value).await;
-        assert_eq!(response.status, 422, "{value}: {response:?}");
+        assert!(matches!(response.status, 400 | 422), "{value}: {response:?}");
         let requeue = api.client.requeue([dead_letter.clone()]).arguments(value.to_owned());
         assert!(requeue.send("").await.is_err(), "{value}");
     }

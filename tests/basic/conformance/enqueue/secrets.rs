@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{EnqueueOutcome, PruneRequest, Transition};
+use dtq::store::{PruneRequest, Transition};
 use dtq::types::{ErrorKind, Failure, Status};
 use dtq_tests::{DEFAULT, TaskBuilder, World, failure, on_all_stores, queue, task};
 
@@ -17,10 +17,7 @@ fn call(customer: u32, ciphertext: &str) -> TaskBuilder {
 async fn assert_only_other_arguments_differ(w: &World) {
     for (customer, differs) in [(7, false), (8, true)] {
         let reply = w.enqueue_again(call(customer, "BBBB")).await;
-        assert!(
-            matches!(reply, EnqueueOutcome::Existing { other_arguments, .. } if other_arguments == differs),
-            "{reply:?}"
-        );
+        assert_eq!(reply.key_owner().map(|(_, other_arguments)| other_arguments), Some(differs), "{reply:?}");
     }
 }
 
@@ -40,7 +37,7 @@ async fn a_missing_secret_is_another_argument(w: &World) {
     let call = |token: &str| task("a").key("k").payload(format!(r#"{{"token":{token}}}"#));
     w.succeed(&w.running(call(r#"{"$secret":"k1:AAAA"}"#)).await).await;
     let reply = w.enqueue_again(call("null")).await;
-    assert!(matches!(reply, EnqueueOutcome::Existing { other_arguments: true, .. }), "{reply:?}");
+    assert!(matches!(reply.key_owner(), Some((_, true))), "{reply:?}");
 }
 
 async fn a_listing_shows_no_part_of_a_secret(w: &World) {

@@ -9,8 +9,8 @@ use dtq::types::event::EventKind;
 use dtq::types::limits::LimitChanges;
 use dtq::types::{AuditAction, ErrorKind, QueueStats, Status, TaskId};
 use dtq_tests::{
-    DEFAULT, NIGHTLY, RETENTION, World, applied, claim_request, due_run, every, existing, on_all_stores, promptly,
-    queue, task, with,
+    DEFAULT, NIGHTLY, RETENTION, World, applied, claim_request, due_run, every, on_all_stores, promptly, queue, task,
+    with,
 };
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -155,7 +155,7 @@ async fn a_purge_frees_keys_and_stops_what_runs(w: &World) {
     let delayed = w.enqueue(both().delay(MINUTE)).await;
     assert_eq!(w.cancel_backlog().await, 1);
     let again = w.enqueue_again(both()).await;
-    assert_eq!(again, existing(&delayed), "an idempotency key is remembered for its time");
+    assert_eq!(again.key_owner(), Some((&delayed, false)), "an idempotency key is remembered for its time");
     let fresh = || task("a").latest("u");
     let ready = w.enqueue(fresh()).await;
     w.enqueue_again(fresh().payload("\"new\"")).await;

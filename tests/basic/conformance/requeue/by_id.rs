@@ -8,7 +8,7 @@ use dtq::store::{
 };
 use dtq::types::event::EventKind;
 use dtq::types::{Priority, Status};
-use dtq_tests::{DEFAULT, World, existing, failure, on_all_stores, promptly, queue, task, unknown_id, with};
+use dtq_tests::{DEFAULT, World, failure, on_all_stores, promptly, queue, task, unknown_id, with};
 
 use crate::dead_letters::discard::dead;
 use crate::pruning::{large, prune};
@@ -245,7 +245,7 @@ async fn a_discarded_letter_can_be_requeued_by_id(w: &World) {
 async fn a_cancelled_task_without_its_payload_is_not_requeued(w: &World) {
     let id = w.create_as(Status::Cancelled, large().key("k")).await.id;
     assert_eq!(prune(w, 0).await.tasks, 1);
-    assert_eq!(w.enqueue_again(large().key("k")).await, existing(&id));
+    assert_eq!(w.enqueue_again(large().key("k")).await.key_owner(), Some((&id, false)));
     assert_eq!(w.client().requeue([id]).send("").await.unwrap(), [ActionOutcome::Pruned]);
 }
 

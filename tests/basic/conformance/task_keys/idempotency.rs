@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use dtq::store::EnqueueOutcome;
+use dtq::store::{EnqueueOutcome, KeyConflict, Refusal};
 use dtq::types::event::EventKind;
 use dtq::types::{Idempotency, Status, TaskId};
-use dtq_tests::{LEASE, Reply, TaskBuilder, World, claim_request, existing, in_progress, on_all_stores, queue, task};
+use dtq_tests::{
+    LEASE, Reply, TaskBuilder, World, claim_request, conflict, existing, in_progress, on_all_stores, queue, task,
+};
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3600);
@@ -17,23 +19,28 @@ fn keyed() -> TaskBuilder {
     task("a").key("k").retention(WEEK * 2)
 }
 
-/// Asserts that another call with the key and other arguments creates no task, changes nothing and gets this reply.
-async fn assert_reply(w: &World, id: &TaskId, expected: EnqueueOutcome) {
+/// Asserts that further calls with the key create no task and change nothing. `expected` is the reply for the same
+/// arguments, and `of_others` the conflict for other ones.
+async fn assert_replies(w: &World, id: &TaskId, expected: EnqueueOutcome, of_others: KeyConflict) {
     let before = w.snapshot(id).await;
     let events = w.events(std::slice::from_ref(id.queue())).await;
-    let again = w.enqueue_again(keyed().payload("other").priority(9)).await;
-    assert_eq!(again, expected, "{:?}", before.record.map(|record| record.status));
+    assert_eq!(w.enqueue_again(keyed().priority(9)).await, expected);
+    let refusal = Refusal::Key { id: id.clone(), other_arguments: true, conflict: of_others };
+    assert_eq!(w.enqueue_again(keyed().payload("other")).await, EnqueueOutcome::Refused(refusal));
     assert_eq!(w.snapshot(id).await, before);
     assert_eq!(w.events(std::slice::from_ref(id.queue())).await, events);
     assert_eq!(w.find_by_key("k").await.as_ref(), Some(id));
 }
 
 async fn assert_in_progress(w: &World, id: &TaskId) {
-    assert_reply(w, id, in_progress(id).with_other_arguments()).await;
+    assert_replies(w, id, in_progress(id), KeyConflict::OtherArguments).await;
 }
 
 async fn assert_answered(w: &World, id: &TaskId) {
-    assert_reply(w, id, existing(id).with_other_arguments()).await;
+    match w.status(id).await {
+        Status::Succeeded => assert_replies(w, id, existing(id), KeyConflict::OtherArguments).await,
+        status => assert_replies(w, id, conflict(id, KeyConflict::Ended(status)), KeyConflict::Ended(status)).await,
+    }
 }
 
 async fn in_status(w: &World, status: Status) {

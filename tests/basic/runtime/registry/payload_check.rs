@@ -44,7 +44,7 @@ fn what_a_worker_decodes_fits() {
     for payload in [
         r#"{"order":1,"to":{"city":"Ulm"},"notes":[]}"#,
         r#"{"order":1,"to":{"city":"Ulm"},"hints":["a"],"gift":true,"weight":2}"#,
-        r#" { "gift": null, "notes": [], "to": {"city": "Ulm", "zip": 1}, "order": 1 } "#,
+        r#" { "gift": null, "notes": [], "to": {"city": "Ulm", "zip": null}, "order": 1 } "#,
     ] {
         assert_eq!(says::<payload_deliver>(payload), "fits", "{payload}");
     }

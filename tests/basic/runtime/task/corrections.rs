@@ -156,7 +156,7 @@ async fn a_started_workflow_keeps_its_deadline(w: &World) {
     let unstarted = call().await.unwrap();
     let worker = deploy::<Hasty>(&fixture).await;
     let timed_out = async |handle: &Handle<Option<u64>>| {
-        fixture.reaches(handle, Status::Cancelled).await.last_failure().unwrap().message.clone()
+        fixture.reaches(handle, Status::DeadLettered).await.last_failure().unwrap().message.clone()
     };
     fixture.reaches(&unstarted, Status::Waiting).await;
     w.advance(2 * HOUR);
@@ -241,7 +241,7 @@ async fn a_longer_timeout_is_too_late_once_a_step_has_missed_the_old_one(w: &Wor
     worker.stop().await;
 
     let worker = deploy::<Extended>(&fixture).await;
-    fixture.reaches(&workflow, Status::Cancelled).await;
+    fixture.reaches(&workflow, Status::DeadLettered).await;
     worker.stop().await;
 }
 

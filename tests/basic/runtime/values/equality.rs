@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use dtq::prelude::*;
-use dtq::store::{DeclareOutcome, EnqueueOutcome, PruneRequest, Refusal, ScheduleAction, ScheduleOutcome};
+use dtq::store::{DeclareOutcome, EnqueueOutcome, PruneRequest, ScheduleAction, ScheduleOutcome};
 use dtq::types::Status;
 use dtq_tests::{DEFAULT, TIMEOUT, TaskBuilder, WorkerFixture, World, every, on_all_stores, queue, task};
 
@@ -25,12 +25,7 @@ fn by_hand(id: u8) -> String {
 async fn assert_holds(w: &World, call: impl Fn() -> TaskBuilder, held: u8) {
     for id in [6, 7] {
         let reply = w.enqueue_again(call().payload(by_hand(id))).await;
-        let (EnqueueOutcome::Existing { other_arguments, .. }
-        | EnqueueOutcome::Refused(Refusal::InProgress { other_arguments, .. })) = reply
-        else {
-            panic!("{reply:?}");
-        };
-        assert_eq!(other_arguments, id != held, "{id}");
+        assert_eq!(reply.key_owner().map(|(_, other_arguments)| other_arguments), Some(id != held), "{reply:?}");
     }
 }
 
@@ -75,7 +70,7 @@ async fn continue_as_new_replaces_the_values_that_are_compared(w: &World) {
     let worker = fixture.worker().await;
     let call = |round| counts_rounds::enqueue("a".into(), round).on(&fixture.client);
     call(0).await.unwrap().result(TIMEOUT).await.unwrap();
-    assert!(call(0).await.unwrap().payload_differs());
+    assert!(matches!(call(0).await, Err(EnqueueError::OtherArguments { .. })));
     let again = task("counts_rounds").key("a").payload(r#"{ "round": 1, "name": "a" }"#);
     assert!(matches!(w.enqueue_again(again).await, EnqueueOutcome::Existing { other_arguments: false, .. }));
     worker.stop().await;

@@ -470,6 +470,9 @@ impl QueueLimits {
         let mut count: u64 = self.paused_groups.iter().map(|paused| paused.queued).sum();
         for task in &self.tasks {
             let is_cooling = task.rate_limited_until.is_some();
+            if is_cooling && task.task == TaskLimit::WHOLE_QUEUE {
+                return u64::MAX;
+            }
             let groups = task.busiest_groups.iter().filter(|own| is_cooling || own.rate_limited_until.is_some());
             let groups = groups.filter(|own| self.paused_groups.iter().all(|paused| paused.group != own.group));
             count += groups.map(|own| own.queued).sum::<u64>() + if is_cooling { task.throttled } else { 0 };

@@ -70,7 +70,7 @@ pub(super) struct ToolArgs {
 #[derive(Debug, Clone, Default, Args)]
 pub(super) struct StoreArgs {
     /// The store: sqlite:FILE, postgres://... or redis://...
-    /// [env: DTQ_URL] [default: sqlite:dtq.db, if it exists or under Cargo]
+    /// [env: DTQ_URL] [default under Cargo: sqlite:dtq.db]
     #[arg(long, help_heading = STORE, global = true, verbatim_doc_comment)]
     pub(super) url: Option<String>,
 

@@ -82,7 +82,7 @@ RETURN (SELECT octet_length(_json) - sum(length(part) - length(replace(part, ' '
 
 -- Returns why arguments or a signal cannot be stored, or NULL if they can. See `stored_secrets::reject` and
 -- `codec::MAX_DEPTH`. The object around the arguments is an outer level, which does not count.
-CREATE FUNCTION json_error(_value jsonb, _max_bytes int, _outer_levels int) RETURNS text IMMUTABLE
+CREATE FUNCTION json_error(_value jsonb, _max_bytes int, _outer_levels int DEFAULT 0) RETURNS text IMMUTABLE
 RETURN CASE WHEN octet_length(_value::text) > _max_bytes AND compact_size(_value::text) > _max_bytes THEN
                 format('the JSON exceeds %s bytes; store the data in a table, and pass its id', _max_bytes)
             WHEN _value @? format('strict $.**{%s} ? (@.type() == "array" || @.type() == "object")',

@@ -261,7 +261,7 @@ DECLARE
     _refusal pg_catalog.jsonb;
 BEGIN
     PERFORM reject(_prefix || CASE
-        WHEN octet_length(name) BETWEEN 1 AND 256 THEN json_error(_value, 64 << 10, _outer_levels => 0)
+        WHEN octet_length(name) BETWEEN 1 AND 256 THEN json_error(_value, 64 << 10)
         ELSE 'its name must be 1 to 256 bytes long' END);
     FOR _request IN SELECT * FROM requests_for('signal', id, task, key, _group => NULL) LOOP
         _request.payload := convert_to(format('{"signal":{"name":%s,"value":%s}}', to_json(name), _value), 'UTF8');

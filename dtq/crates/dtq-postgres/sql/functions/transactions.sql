@@ -223,9 +223,10 @@ BEGIN
                          jsonb_build_object('now', to_millis(clock()))) THEN
         RETURN '{"expires_first": true}';
     ELSIF _request ? 'calls' THEN
-        -- Programs of format 2 require the field `differing`.
+        -- Some programs of format 2 cannot read a refusal, and require the field `differing`.
         RETURN coalesce(
-            CASE WHEN _request @? '$.calls[*].idempotency_key' THEN refusal_of_keys(_queue, _request -> 'calls') END,
+            CASE WHEN _request ? 'refuses_conflicts' AND _request @? '$.calls[*].idempotency_key'
+                 THEN refusal_of_keys(_queue, _request -> 'calls') END,
             submit_calls(_queue, _request -> 'calls') || '{"differing": []}');
     ELSIF _request ? 'lease' THEN
         PERFORM submit_completion(_queue, jsonb_populate_record(NULL::lease, _request -> 'lease'), _payload);

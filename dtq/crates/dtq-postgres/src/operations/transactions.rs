@@ -141,7 +141,7 @@ fn request_json(request: TransactionRequest) -> Value {
     match request {
         TransactionRequest::Enqueue(tasks) => {
             let call = |task: &NewTask| with_payload(call_json(task), Some(&task.payload));
-            object! { "calls": Value::from_iter(tasks.iter().map(call)) }
+            object! { "calls": Value::from_iter(tasks.iter().map(call)), "refuses_conflicts": true }
         }
         TransactionRequest::Cancel(tasks, actor) => {
             audited(&tasks, &TaskAction::Cancel { statuses: Vec::new(), force: false }, &actor)

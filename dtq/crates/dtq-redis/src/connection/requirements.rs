@@ -1,5 +1,8 @@
 //! What a server must report in INFO before dtq keeps tasks in it. Each new connection for commands checks this.
 
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
 use redis::RedisResult;
 
 use super::errors::{self, NODE_OF_CLUSTER};
@@ -18,14 +21,31 @@ pub(crate) struct Requirements {
     pub(super) allow_no_aof: bool,
 }
 
+/// What the earlier connections to a server have shown.
+#[derive(Default)]
+pub(super) struct Checks {
+    has_passed: AtomicBool,
+    /// A network that drops large replies drops that of INFO too. A worker then needs a connection to give way.
+    skips_next: AtomicBool,
+}
+
 impl Requirements {
     /// Returns the connection if its server meets the requirements.
-    pub(super) async fn admit(self, mut connection: Connection) -> RedisResult<Connection> {
+    pub(super) async fn admit(self, mut connection: Connection, checks: &Checks) -> RedisResult<Connection> {
+        if checks.skips_next.swap(false, Relaxed) {
+            return Ok(connection);
+        }
         let info = match redis::cmd("INFO").query_async::<String>(&mut connection).await {
+            Ok(info) => info,
             Err(error) if errors::is_unavailable_command(&error) => String::new(),
-            info => info?,
+            Err(error) => {
+                checks.skips_next.store(error.is_io_error() && checks.has_passed.load(Relaxed), Relaxed);
+                return Err(error);
+            }
         };
-        self.check(&info).map(|()| connection)
+        let checked = self.check(&info);
+        checks.has_passed.store(checked.is_ok(), Relaxed);
+        checked.map(|()| connection)
     }
 
     /// Checks a reply to INFO, which is empty if the command is unavailable.

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use super::address::Address;
 use super::errors;
 use super::function_support::FunctionSupport;
-use super::requirements::Requirements;
+use super::requirements::{Checks, Requirements};
 use super::sentinels::Sentinels;
 use super::socket::{Connection, Purpose};
 use super::uploads::{Uploads, lacks_code};
@@ -61,6 +61,7 @@ pub(crate) struct Connections {
     idle_blocking: Mutex<Vec<(runtime::Id, Connection)>>,
     uploads: Uploads,
     functions: FunctionSupport,
+    checks: Arc<Checks>,
     /// True if CONFIG is disabled, or denied to the user.
     without_config: AtomicBool,
 }
@@ -121,6 +122,7 @@ impl Connections {
             idle_blocking: Mutex::default(),
             uploads: Uploads::default(),
             functions: FunctionSupport::new(),
+            checks: Arc::default(),
             without_config: AtomicBool::new(false),
         }
     }
@@ -415,6 +417,7 @@ impl Connections {
         let sentinels = self.sentinels.clone();
         let limit = self.options().connect_timeout;
         let requirements = self.settings.requirements.filter(|_| matches!(purpose, Purpose::Commands(_)));
+        let checks = self.checks.clone();
         // Boxed, because it is large and each call would contain it.
         let dial: BoxFuture<'static, _> = Box::pin(async move {
             let connection = match sentinels {
@@ -422,7 +425,7 @@ impl Connections {
                 None => Connection::open(&address, limit, &purpose).await?,
             };
             match requirements {
-                Some(requirements) => requirements.admit(connection).await,
+                Some(requirements) => requirements.admit(connection, &checks).await,
                 None => Ok(connection),
             }
         });

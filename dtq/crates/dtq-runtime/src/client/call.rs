@@ -21,7 +21,7 @@ use crate::task::arguments::Fields;
 use crate::task::config::Config;
 use crate::task::definition::{Task, TaskDef};
 use crate::task::erased::{ArgumentList, Arguments};
-use crate::task::keys::{Keys, key_from_payload};
+use crate::task::keys::{Keys, is_skipped_by};
 
 /// Everything about a call except its arguments. The work of a call is done here, so that all tasks share its code.
 #[derive(Debug, Clone)]
@@ -136,14 +136,10 @@ impl Options {
     /// Returns true if the running task would skip a call. For a transaction or an outbox, the store finds that too
     /// late to refuse it.
     fn has_key_of_caller(&self, task: &NewTask) -> bool {
-        let Some(unique) = task.unique.as_ref().filter(|unique| unique.mode == UniqueMode::UntilFinished) else {
-            return false;
-        };
-        let Some((template, ctx)) = self.def.unique.zip(context::current::get()) else { return false };
-        let has_completed = ctx.completion().is_some_and(|completion| completion.latest_result().is_some());
-        ctx.task() == self.def.name
-            && !has_completed
-            && key_from_payload(template, ctx.payload()).as_ref() == Some(&unique.key)
+        context::current::get().is_some_and(|ctx| {
+            let has_completed = ctx.completion().is_some_and(|completion| completion.latest_result().is_some());
+            !has_completed && is_skipped_by(self.def, task, ctx.task(), ctx.task_id(), ctx.payload())
+        })
     }
 
     /// Checks a call that is passed to something with its own client.

@@ -3,7 +3,9 @@
 use dtq_core::internal::times::TimeBound;
 use dtq_core::schedule::{Recurrence, last_run, period_start, runs_between};
 use dtq_core::store::{BATCH, BATCH_BYTES, RunOutcome, ScheduleQuery, ScheduleRun};
-use dtq_core::types::{NewTask, Period, Schedule, ScheduleId, TaskId, Timestamp};
+use dtq_core::types::{
+    MissedRunPolicy, NewTask, OverlapPolicy, Period, Schedule, ScheduleId, Status, TaskId, Timestamp,
+};
 
 use super::current_options::CurrentOptions;
 use super::schedules::MAX_TRIES;
@@ -20,19 +22,20 @@ impl Schedules {
     /// The maximum number of runs in one [backfill](Self::backfill).
     pub const MAX_BACKFILL: usize = 10_000;
 
-    /// Enqueues the schedule's task now, even if the schedule is paused or its last task is unfinished. Its [`Period`]
-    /// ends now. The time of the next run does not change.
+    /// Enqueues the schedule's task now, even if the schedule is paused. Its [`Period`] ends now. The time of the next
+    /// run does not change.
     ///
     /// # Errors
-    /// Returns [`ScheduleError::NotFound`] if there is no such schedule, [`ScheduleError::Busy`] if concurrent changes
-    /// keep interfering, or [`ScheduleError::Store`] if the store fails.
+    /// Returns [`ScheduleError::NotFound`] if there is no such schedule, [`ScheduleError::Unfinished`] if the task
+    /// would overlap the last one, [`ScheduleError::Busy`] if concurrent changes keep interfering, or
+    /// [`ScheduleError::Store`] if the store fails.
     pub async fn run_now(&self, id: &ScheduleId) -> Result<Handle<serde_json::Value>, ScheduleError> {
         let run = |Current { schedule, recurrence, now }: &Current| {
             let period = Period::new(period_start(schedule, recurrence, *now, *now), *now);
             let next_run = recurrence.next_after(*now).unwrap_or(Timestamp::MAX).since(*now);
             (vec![schedule.spec.run(period, next_run)], Some(schedule.spec.covered_after(period)))
         };
-        let task = self.request(id, run).await?.pop().ok_or_else(|| ScheduleError::Busy(id.clone()))?;
+        let task = self.request(id, None, run).await?.pop().ok_or_else(|| ScheduleError::Busy(id.clone()))?;
         Ok(Handle::created(self.client.clone(), task))
     }
 
@@ -80,7 +83,7 @@ impl Schedules {
                 let fitting = (BATCH_BYTES / spec.payload.len().max(1)).clamp(1, BATCH);
                 (rest.iter().take(fitting).map(|period| spec.backfill(*period)).collect(), None)
             };
-            ids.extend(self.request(id, batch).await?);
+            ids.extend(self.request(id, ids.last(), batch).await?);
         }
         Ok(ids)
     }
@@ -95,15 +98,36 @@ impl Schedules {
         Ok(Current { recurrence: Recurrence::from_timing(&schedule.spec.timing)?, schedule, now: found.now })
     }
 
-    /// Enqueues the tasks that `plan` returns, with the new [`Schedule::covered_until`].
+    /// Refuses tasks that would neither wait for the schedule's last one nor supersede it. Two runs could otherwise
+    /// process the same period.
+    async fn check_overlap(&self, schedule: &Schedule, tasks: &[NewTask]) -> Result<(), ScheduleError> {
+        let Schedule { spec, last_task_id, .. } = schedule;
+        let skips = spec.overlap == OverlapPolicy::Skip && spec.missed != MissedRunPolicy::All;
+        let Some(last) = last_task_id.as_ref().filter(|_| skips) else { return Ok(()) };
+        let supersedes = !spec.policy.workflow && tasks.iter().all(|task| task.schedule.is_some());
+        match self.client.store().get(last).await?.map(|record| record.status) {
+            Some(Status::Retrying) if supersedes => Ok(()),
+            Some(status) if !status.is_terminal() => {
+                Err(ScheduleError::Unfinished { id: spec.id.clone(), task: last.clone() })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Enqueues the tasks that `plan` returns, with the new [`Schedule::covered_until`]. `previous` is the last task
+    /// of the same backfill.
     async fn request(
         &self,
         id: &ScheduleId,
+        previous: Option<&TaskId>,
         plan: impl Fn(&Current) -> (Vec<NewTask>, Option<Timestamp>),
     ) -> Result<Vec<TaskId>, ScheduleError> {
         for _ in 0..MAX_TRIES {
             let current = self.current(id).await?;
             let (tasks, covered_until) = plan(&current);
+            if previous.is_none() {
+                self.check_overlap(&current.schedule, &tasks).await?;
+            }
             let run = ScheduleRun {
                 id: id.clone(),
                 revision: current.schedule.revision,

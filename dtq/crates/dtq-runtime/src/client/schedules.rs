@@ -5,7 +5,7 @@ use std::fmt;
 use dtq_core::schedule::{Recurrence, RecurrenceError};
 use dtq_core::store::{ScheduleAction, ScheduleOutcome, ScheduleQuery, ScheduleRequest, StoreError};
 use dtq_core::types::{
-    Delay, MissedRunPolicy, NameError, NewTask, OverlapPolicy, Schedule, ScheduleId, ScheduleSpec, Timestamp,
+    Delay, MissedRunPolicy, NameError, NewTask, OverlapPolicy, Schedule, ScheduleId, ScheduleSpec, TaskId, Timestamp,
     stored_secrets,
 };
 
@@ -44,6 +44,15 @@ pub enum ScheduleError {
     /// The schedule changed during each attempt to run or set it.
     #[error("schedule {0} kept changing during the call: try again")]
     Busy(ScheduleId),
+    /// A run by hand or a backfill would overlap the schedule's last task.
+    #[error("schedule {id} runs one task at a time, and {task} has not finished: wait for that task, or cancel it")]
+    #[non_exhaustive]
+    Unfinished {
+        /// The schedule.
+        id: ScheduleId,
+        /// Its last task.
+        task: TaskId,
+    },
     /// The range of a backfill has no past run, or too many.
     #[error(
         "schedule {id}: a backfill needs 1 to {} past runs, and this range has {}",

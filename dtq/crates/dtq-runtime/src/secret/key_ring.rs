@@ -14,6 +14,11 @@ const KEYS_VARIABLE: &str = "DTQ_ENCRYPTION_KEYS";
 /// The maximum length of a key id in bytes.
 const MAX_ID_LEN: usize = 32;
 
+/// Why a program that has chosen no key ring refuses a secret.
+pub(crate) const NO_KEY: &str = "a `Secret` needs an encryption key: enable dtq's `encryption` feature, and set \
+    DTQ_ENCRYPTION_KEYS=1:KEY in all your programs, with a KEY from `openssl rand -base64 32`; to store secrets \
+    readably, set DTQ_ENCRYPTION_KEYS=none";
+
 /// The keys for [secrets](crate::Secret). The first key encrypts new values, and each key decrypts those with its id.
 ///
 /// A client reads its key ring from the `DTQ_ENCRYPTION_KEYS` environment variable, or gets one from
@@ -113,11 +118,7 @@ impl KeyRing {
 
     /// Returns the key ring of a program that has chosen none.
     pub(crate) const fn missing() -> Self {
-        Self(Keys::Refused(
-            "a `Secret` needs an encryption key: enable dtq's `encryption` feature, and set DTQ_ENCRYPTION_KEYS=1:KEY \
-             in all your programs, with a KEY from `openssl rand -base64 32`; to store secrets readably, set \
-             DTQ_ENCRYPTION_KEYS=none",
-        ))
+        Self(Keys::Refused(NO_KEY))
     }
 
     /// Returns a key ring that refuses all secrets, for a call that could belong to several clients.

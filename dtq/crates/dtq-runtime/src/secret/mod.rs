@@ -22,6 +22,7 @@ use serde_json::Value;
 
 pub(crate) use self::key_ring::OpenError;
 pub use self::key_ring::{KeyRing, KeyRingError};
+pub(crate) use key_ring::NO_KEY;
 
 /// The delay after which a task is ready again if its worker cannot decode it or lacks the key of its secrets.
 /// A rate limit can lengthen it: see `worker/state/postponements.rs`.

@@ -1,5 +1,6 @@
 //! Idempotency keys and unique keys, built from arguments by the templates of `#[dtq::task(..)]`.
 
+use dtq_core::types::{NewTask, TaskId, UniqueMode};
 use std::fmt::{Display, Write};
 
 use base64::Engine;
@@ -7,6 +8,8 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use dtq_core::internal::canonical;
 use dtq_core::types::{Idempotency, MAX_KEY_LEN, stored_secrets};
 use sha2::{Digest, Sha256};
+
+use super::definition::TaskDef;
 
 /// What a task builds from the arguments of a call.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -88,6 +91,18 @@ pub(crate) fn key_from_payload(template: &str, payload: &[u8]) -> Option<String>
         });
     }
     Some(key(template, &values))
+}
+
+/// Returns true if a call of `def` has a key that an unfinished task owns through its templates. That task has this
+/// name, id and payload.
+pub(crate) fn is_skipped_by(def: &TaskDef, call: &NewTask, name: &str, id: &TaskId, payload: &[u8]) -> bool {
+    let unique = call.unique.as_ref().filter(|unique| unique.mode == UniqueMode::UntilFinished);
+    let keys = [
+        def.unique.zip(unique.map(|unique| &unique.key)),
+        def.idempotency_key.zip(call.idempotency.as_ref().map(|idempotency| &idempotency.key)),
+    ];
+    let is_own = |(template, key)| key_from_payload(template, payload).as_ref() == Some(key);
+    name == def.name && *id.queue() == call.queue && keys.into_iter().flatten().any(is_own)
 }
 
 #[cfg(test)]

@@ -38,8 +38,9 @@ struct Missing {
 /// `decode` has made `decoded` from `payload`. Uses the key ring of the scope.
 pub(super) fn reject(def: &TaskDef, payload: &[u8], decoded: &dyn Arguments, decode: Decoder) -> Result<(), String> {
     let has_objects = payload.get(1..).is_some_and(|rest| rest.contains(&b'{'));
-    // A `FailedTask` has checked the arguments in it, by the definition of their own task.
-    if !has_objects || def.argument_types.iter().any(|(_, written, _)| written.contains("FailedTask")) {
+    // A `FailedTask` is the only argument of its task, and has checked those in it by the definition of their own.
+    let is_failed_task = |written: &str| written.split(['<', ':', ' ']).any(|word| word == "FailedTask");
+    if !has_objects || matches!(def.argument_types, [(_, written, _)] if is_failed_task(written)) {
         return Ok(());
     }
     let revealed = secret::reveal(payload).map_err(|error| error.to_string())?;

@@ -12,7 +12,7 @@ ALTER TABLE schedules ADD covered_until TEXT;
 
 -- A dead letter that holds its group or owes a cleanup no longer expires. Status 8 is `dead_lettered`, and
 -- the flag 512 is that of a started workflow.
-UPDATE tasks SET key = key | 1 << 46
+UPDATE tasks SET key = key | (1 << 46)
 WHERE queue IN (SELECT id FROM queues) AND status = 8 AND (
     seq IN (SELECT task FROM group_order WHERE held_until IS NOT NULL)
     OR flags & 512 AND (SELECT kind FROM attempts WHERE task = seq ORDER BY n DESC LIMIT 1)

@@ -144,6 +144,11 @@ async fn a_backfill_repeats_past_periods_and_leaves_the_next_one(w: &World) {
         assert!(matches!(error, ScheduleError::Range { .. }) && error.to_string().contains(remedy), "{error}");
     }
     assert_eq!(schedules.backfill(&hourly.id, HOUR * 200, Duration::ZERO).await.unwrap().len(), 200);
+    let overlapping = [
+        schedules.run_now(&hourly.id).await.err(),
+        schedules.backfill(&hourly.id, HOUR * 2, Duration::ZERO).await.err(),
+    ];
+    assert!(overlapping.iter().all(|error| matches!(error, Some(ScheduleError::Unfinished { .. }))), "{overlapping:?}");
 }
 
 async fn a_run_by_hand_covers_the_time_until_now(w: &World) {
