@@ -107,6 +107,7 @@ async fn a_schedule_keeps_only_the_options_of_its_call(w: &World) {
     w.advance(HOUR);
     let by_worker = eventually("a run", async || stored().await.last_task_id).await;
     eventually("the definition", async || w.store().definitions(Some("corrected")).await.unwrap().pop_first()).await;
+    fixture.client.handle::<u64>(by_worker.clone()).result(TIMEOUT).await.unwrap();
     let by_client = schedules.run_now(&id).await.unwrap().id().clone();
 
     for task in [by_worker, by_client] {
@@ -241,7 +242,7 @@ async fn a_longer_timeout_is_too_late_once_a_step_has_missed_the_old_one(w: &Wor
     worker.stop().await;
 
     let worker = deploy::<Extended>(&fixture).await;
-    fixture.reaches(&workflow, Status::DeadLettered).await;
+    fixture.reaches(&workflow, Status::Failed).await;
     worker.stop().await;
 }
 

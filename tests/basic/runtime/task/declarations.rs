@@ -27,7 +27,7 @@ use tasks::{declared_elsewhere, declared_flow, declared_lengths, declared_sum};
 const GO: Signal<()> = Signal::new("go");
 
 fn is_overflow(error: &std::num::TryFromIntError) -> bool {
-    error.to_string().contains("out of range")
+    u32::try_from(u64::MAX) == Err(*error)
 }
 
 /// A plain function, with another order of arguments and another error type.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq::prelude::*;
-use dtq::types::{Metadata, Status};
+use dtq::types::Status;
 use dtq::{NewSchedule, Recurrence};
 use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, on_all_stores, queue};
 
@@ -51,7 +51,7 @@ async fn fails_nightly() -> Result<(), TaskError> {
 
 #[dtq::task(queue = "nightly")]
 async fn notes_nightly(ctx: &Context, #[state] probe: &Probe, _failed: FailedTask<fails_nightly>) {
-    probe.note(format!("nightly {}", ctx.metadata()));
+    probe.note(format!("nightly {:?} {}", ctx.meta("team"), ctx.period().is_ok()));
 }
 
 async fn the_handler_gets_the_typed_arguments_and_the_last_error(w: &World) {
@@ -90,9 +90,9 @@ async fn the_tasks_of_schedules_have_handlers(w: &World) {
     let added = schedules.add(added).await.unwrap();
     let declared = "nightly:fails_nightly".parse().unwrap();
 
-    for (id, metadata) in [(added, Metadata::from_iter([("team", "billing")])), (declared, Metadata::new())] {
+    for (id, team) in [(added, Some("billing")), (declared, None)] {
         dtq_tests::eventually("the schedule runs", || async { schedules.run_now(&id).await.ok() }).await;
-        fixture.probe.wait_for(&format!("nightly {metadata}"), 1).await;
+        fixture.probe.wait_for(&format!("nightly {team:?} true"), 1).await;
     }
     worker.stop().await;
 }

@@ -202,11 +202,15 @@ BEGIN
 END $$;
 
 -- Lets the next period of a schedule begin after that of a run that has succeeded.
+-- The new revision refuses a run that is being computed, so that run becomes due again.
 CREATE FUNCTION cover_period(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _end text := split_part(_task.metadata ->> 'dtq.period', '/', 2);
 BEGIN
-    UPDATE schedules SET covered_until = _end, revision = nextval('numbers')
+    UPDATE schedules
+    SET covered_until = _end, revision = nextval('numbers'),
+        check_at = CASE WHEN next_at <= clock() AND check_at > clock() AND NOT is_suspended THEN clock()
+                        ELSE check_at END
     WHERE queue = _task.queue AND name = _task.schedule AND covered_until < _end;
 END $$;
 

@@ -1,12 +1,11 @@
 //! Idempotency keys and unique keys, built from arguments by the templates of `#[dtq::task(..)]`.
 
-use dtq_core::types::{NewTask, TaskId, UniqueMode};
 use std::fmt::{Display, Write};
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use dtq_core::internal::canonical;
-use dtq_core::types::{Idempotency, MAX_KEY_LEN, stored_secrets};
+use dtq_core::types::{Idempotency, MAX_KEY_LEN, NewTask, TaskId, UniqueMode, stored_secrets};
 use sha2::{Digest, Sha256};
 
 use super::definition::TaskDef;

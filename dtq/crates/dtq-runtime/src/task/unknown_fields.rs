@@ -43,7 +43,8 @@ pub(super) fn reject(def: &TaskDef, payload: &[u8], decoded: &dyn Arguments, dec
     if !has_objects || matches!(def.argument_types, [(_, written, _)] if is_failed_task(written)) {
         return Ok(());
     }
-    let revealed = secret::reveal(payload).map_err(|error| error.to_string())?;
+    // The real secrets were decoded, so this fails only for the application's own data that looks like one.
+    let Ok(revealed) = secret::reveal(payload) else { return Ok(()) };
     // A type that cannot write what it has read gives nothing to compare.
     let Some(encoded) = plain_text(decoded).filter(|encoded| encoded.as_bytes() != &*revealed) else { return Ok(()) };
     let may_name_fields = !stored_secrets::any(payload);

@@ -99,14 +99,17 @@ pub(super) fn run_schedule(txn: &mut Txn<'_>, run: &ScheduleRun) -> JobResult<Ru
 }
 
 /// Lets the next period of a schedule begin after that of a run that has succeeded.
-pub(super) fn cover_period(txn: &QueueTxn<'_>, head: &Head) -> JobResult<()> {
+/// The new revision refuses a run that is being computed, so that run becomes due again.
+pub(super) fn cover_period(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<()> {
     let sql = "SELECT coalesce(schedule, ''), meta FROM tasks WHERE seq = ?1";
     let (name, metadata): (String, _) =
         txn.conn.query_one(sql, [head.seq], |row| Ok((row.get(0)?, metadata_at(row, 1)?)))?;
     let Some(period) = Period::of(&metadata) else { return Ok(()) };
-    let sql = "UPDATE schedules SET covered_until = ?3, revision = revision + 1
+    let sql = "UPDATE schedules SET covered_until = ?3, revision = revision + 1,
+                   check_at = iif(next_at <= ?4 AND undeclared_at IS NULL, min(check_at, ?4), check_at)
                WHERE queue = ?1 AND name = ?2 AND covered_until < ?3";
-    txn.conn.execute(sql, params![txn.queue.id, name, period.end.to_string()])
+    txn.conn.execute(sql, params![txn.queue.id, name, period.end.to_string(), txn.now.as_millis()])?;
+    txn.update_next_check()
 }
 
 fn unfinished(txn: &QueueTxn<'_>, id: &TaskId) -> JobResult<Option<Head>> {
