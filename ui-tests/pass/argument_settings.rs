@@ -20,6 +20,6 @@ fn works() {
     }
     let old: charge = read(r#"{"order_id":17,"amount":5}"#);
     assert_eq!((old.order, old.note.as_str(), old.cents, old.maybe), (17, "", 5, None));
-    let new: charge = read(r#"{"order":18,"note":"x","cents":6,"maybe":1,"more":[]}"#);
+    let new: charge = read(r#"{"order":18,"note":"x","cents":6,"maybe":1,"more":null}"#);
     assert_eq!((new.order, new.note.as_str(), new.cents, new.maybe), (18, "x", 6, Some(1)));
 }

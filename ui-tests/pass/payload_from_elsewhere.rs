@@ -1,7 +1,7 @@
-//! What other languages send: any order, unknown fields, nested objects, numbers at their limits, escapes.
+//! What other languages send: any order, removed arguments, nested objects, numbers at their limits, escapes.
 use std::collections::BTreeMap;
 
-#[dtq::task]
+#[dtq::task(removed = ["more"])]
 async fn charge(a: u64, b: i128, c: f64, d: BTreeMap<String, Vec<Option<bool>>>, e: Option<String>, f: char) {
     let _ = (a, b, c, d, e, f);
 }

@@ -16,14 +16,17 @@ static LIBRARY_FLAGS: LazyLock<Vec<String>> = LazyLock::new(|| {
     let build = ["test-standard", "--locked", "--test=ui", "--no-run", "--message-format=json"];
     let messages = json_lines(&stdout_of(cargo().args(build)));
     let mut flags = Vec::new();
-    for name in LIBRARIES {
-        let artifacts = messages.iter().filter(|message| message["target"]["name"] == name);
-        let files = artifacts.filter_map(|artifact| artifact["filenames"][0].as_str());
-        let files: Vec<_> = files.filter(|file| file.ends_with(".rlib")).collect();
-        let [file] = files[..] else { panic!("expected one build of {name}, but found {files:?}") };
-        flags.push(format!("--extern={name}={file}"));
-        flags.push(format!("-Ldependency={}", Path::new(file).parent().unwrap().display()));
+    for message in &messages {
+        let name = message["target"]["name"].as_str().unwrap_or_default();
+        for file in message["filenames"].as_array().into_iter().flatten().filter_map(|file| file.as_str()) {
+            // Each crate has a folder of its own.
+            flags.push(format!("-Ldependency={}", Path::new(file).parent().unwrap().display()));
+            if LIBRARIES.contains(&name) && (file.ends_with(".rlib") || file.ends_with(".rmeta")) {
+                flags.push(format!("--extern={name}={file}"));
+            }
+        }
     }
+    flags.dedup();
     flags
 });
 

@@ -79,9 +79,14 @@ pub(crate) type Decoder = fn(&[u8]) -> Result<Box<dyn Arguments>, Error>;
 pub(crate) fn decode<T: Task>(payload: &[u8]) -> Result<T, Error> {
     let _stored = DecodingStored::enter();
     let mut fields = Payload::parse(payload)?;
-    let args = T::read(&mut fields)?;
-    reject_ignored(const { &T::DEF }, payload, &fields, &args, read_boxed::<T>)?;
-    Ok(args)
+    // Each `?` would add functions to every task.
+    match T::read(&mut fields) {
+        Ok(args) => match reject_ignored(const { &T::DEF }, payload, &fields, &args, decode_boxed::<T>) {
+            Ok(()) => Ok(args),
+            Err(error) => Err(error),
+        },
+        Err(error) => Err(error),
+    }
 }
 
 /// `rest` has the fields of `payload` that are no arguments.
@@ -94,10 +99,6 @@ fn reject_ignored(
 ) -> Result<(), Error> {
     rest.reject_rest(def.removed)?;
     unknown_fields::reject(def, payload, decoded, read).map_err(Error::custom)
-}
-
-fn read_boxed<T: Task>(payload: &[u8]) -> Result<Box<dyn Arguments>, Error> {
-    Ok(Box::new(T::read(&mut Payload::parse(payload)?)?))
 }
 
 pub(crate) fn decode_boxed<T: Task>(payload: &[u8]) -> Result<Box<dyn Arguments>, Error> {

@@ -49,6 +49,10 @@ pub(super) fn reject(def: &TaskDef, payload: &[u8], decoded: &dyn Arguments, dec
     let Some(encoded) = plain_text(decoded).filter(|encoded| encoded.as_bytes() != &*revealed) else { return Ok(()) };
     let may_name_fields = !stored_secrets::any(payload);
     let payload = str::from_utf8(&revealed).map_err(|error| error.to_string())?;
+    // This is one of the trials below, which starts no further ones.
+    if payload.contains(MARKER) {
+        return Ok(());
+    }
     let (arguments, encoded_arguments) = (fields(payload), fields(&encoded));
     let mut trials_left = MAX_TRIALS.min(MAX_TRIAL_BYTES / payload.len().max(1));
 
