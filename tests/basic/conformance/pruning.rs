@@ -37,13 +37,18 @@ async fn are_kept<const N: usize>(w: &World, ids: [&TaskId; N]) -> Vec<bool> {
     kept
 }
 
+/// A task with the default retention of a key.
+fn kept_for_a_day(key: &str) -> TaskBuilder {
+    large().key(key).retention(24 * 60 * MINUTE)
+}
+
 /// Returns true if a task with a key still has its payload.
 async fn is_whole(w: &World, id: &TaskId) -> bool {
     w.record(id).await.payload == large().build().payload
 }
 
 async fn records_go_in_the_order_in_which_their_retention_ends(w: &World) {
-    let long = succeeded(w, large().key("kept for a day")).await;
+    let long = succeeded(w, kept_for_a_day("k")).await;
     let short = succeeded(w, large()).await;
     let older = succeeded(w, large()).await;
     let newer = succeeded(w, large()).await;
@@ -119,7 +124,7 @@ async fn requeued_tasks_do_not_count(w: &World) {
 }
 
 async fn expired_records_do_not_count(w: &World) {
-    let long = succeeded(w, large().key("kept for a day")).await;
+    let long = succeeded(w, kept_for_a_day("k")).await;
     for _ in 0..3 {
         succeeded(w, large()).await;
     }
@@ -144,7 +149,7 @@ async fn more_records_than_one_call_deletes_are_pruned(w: &World) {
 async fn new_records_that_expire_sooner_still_go_first(w: &World) {
     let mut long = Vec::new();
     for key in ["a", "b", "c"] {
-        long.push(succeeded(w, large().key(key)).await);
+        long.push(succeeded(w, kept_for_a_day(key)).await);
     }
     assert_eq!(prune(w, 5 * SIZE / 2).await.tasks, 1);
     let short = succeeded(w, large()).await;
@@ -153,7 +158,7 @@ async fn new_records_that_expire_sooner_still_go_first(w: &World) {
 }
 
 async fn records_below_the_minimum_age_stay_and_block_no_older_one(w: &World) {
-    let old = succeeded(w, large().key("kept for a day")).await;
+    let old = succeeded(w, kept_for_a_day("k")).await;
     w.advance(10 * MINUTE);
     let new = succeeded(w, large()).await;
     let request = PruneRequest { queue: queue("default"), keep: Some(0), min_age: 5 * MINUTE, actor: None };

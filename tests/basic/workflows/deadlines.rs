@@ -37,8 +37,12 @@ async fn claim_late_steps(fixture: &WorkerFixture<'_>, queues: &[&str], count: u
 
 /// Resumes a workflow, and returns the message of its failure.
 async fn late_failure<T>(fixture: &WorkerFixture<'_>, handle: &Handle<T>) -> String {
+    late_end(fixture, handle, Status::DeadLettered).await
+}
+
+async fn late_end<T>(fixture: &WorkerFixture<'_>, handle: &Handle<T>, status: Status) -> String {
     let worker = worker_for(fixture, &["default", "late", "children"]).await;
-    let record = fixture.reaches(handle, Status::DeadLettered).await;
+    let record = fixture.reaches(handle, status).await;
     worker.stop().await;
     record.last_failure().unwrap().message.clone()
 }
@@ -213,7 +217,7 @@ async fn a_child_has_the_deadline_of_its_parent_even_while_that_is_paused(w: &Wo
     fixture.client.queue("default").pause("").await.unwrap();
     w.advance(HOUR);
 
-    assert_eq!(late_failure(&fixture, &child).await, "the timeout of its workflow has passed");
+    assert_eq!(late_end(&fixture, &child, Status::Cancelled).await, "the timeout of its workflow has passed");
     fixture.client.queue("default").resume("").await.unwrap();
     assert_eq!(late_failure(&fixture, &handle).await, "its timeout of 30m has passed");
     assert_eq!(fixture.probe.notes(), ["undo child"]);

@@ -597,17 +597,14 @@ async fn a_lost_attempt_counts_although_the_next_worker_writes_nothing(w: &World
     // Its successor is blocked, as after a change without a patch.
     w.advance(2 * HOUR);
     let reclaim = Claim { sweep: true, worker: dtq_tests::worker("other"), ..claim_request(1) };
-    let reclaimed = eventually("the workflow is reclaimed", async || {
+    let is_reclaimed = async || {
         w.advance(Duration::from_secs(4));
-        let mut deliveries = w.store().claim(reclaim.clone()).await.unwrap().deliveries;
-        let resumptions = Claim { kind: dtq::store::ClaimKind::Resumptions, ..reclaim.clone() };
-        if deliveries.is_empty() {
-            deliveries = w.store().claim(resumptions).await.unwrap().deliveries;
+        if let Some(delivery) = w.store().claim(reclaim.clone()).await.unwrap().deliveries.pop() {
+            w.retry(&delivery, Duration::ZERO).await;
         }
-        deliveries.pop()
-    })
-    .await;
-    w.retry(&reclaimed, Duration::ZERO).await;
+        (w.record(handle.id()).await.crashes > 0).then_some(())
+    };
+    eventually("the workflow is reclaimed", is_reclaimed).await;
 
     let worker = fixture.worker().await;
     assert!(dead_letter(&fixture, &handle).await.contains("its worker was lost"));

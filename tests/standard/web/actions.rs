@@ -98,8 +98,11 @@ async fn a_schedule_is_added_changed_run_and_removed(w: &World) {
     assert_eq!(api.expect(200, &format!("POST {path}/pause"), json!({})).await["paused"], true);
     assert_eq!(api.expect(200, &format!("POST {path}/resume"), json!({})).await["paused"], false);
     api.expect(200, &format!("POST {path}/run"), json!({})).await;
-    assert_eq!(w.claim_one().await.payload, r#"{"number":7}"#);
+    let run = w.claim_one().await;
+    assert_eq!(run.payload, r#"{"number":7}"#);
     let range = json!({ "from": "2025-03-01", "to": "2025-03-02" });
+    api.expect(409, &format!("POST {path}/backfill"), range.clone()).await;
+    w.succeed(&run).await;
     assert!(api.expect(200, &format!("POST {path}/backfill"), range).await["task_ids"][0].is_string());
     assert_eq!(api.send(&format!("DELETE {path}?reason=over"), &OPERATOR, "").await.status, 200);
     assert_eq!(api.send(&format!("GET {path}"), &OPERATOR, "").await.status, 404);

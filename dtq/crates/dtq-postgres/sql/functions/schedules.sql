@@ -209,8 +209,8 @@ DECLARE
 BEGIN
     UPDATE schedules
     SET covered_until = _end, revision = nextval('numbers'),
-        check_at = CASE WHEN next_at <= clock() AND check_at > clock() AND NOT is_suspended THEN clock()
-                        ELSE check_at END
+        check_at = CASE WHEN check_at IS DISTINCT FROM next_at AND check_at > clock() AND NOT is_suspended
+                        THEN clock() ELSE check_at END
     WHERE queue = _task.queue AND name = _task.schedule AND covered_until < _end;
 END $$;
 

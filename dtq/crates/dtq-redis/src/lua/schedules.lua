@@ -90,7 +90,7 @@ function schedules.cover_period(q, task)
   schedule.revision = schedule.revision + 1
   schedules.write(q, task.options.schedule, schedule)
   -- The new revision refuses a run that is being computed, so that run becomes due again.
-  local is_due = schedule.next and schedule.next <= q.now and not schedule.paused and not schedule.undeclared
+  local is_due = (schedule.next or 0) <= q.now and not schedule.paused and not schedule.undeclared
   if is_due then due.set_schedule(q, task.options.schedule, q.now) end
 end
 

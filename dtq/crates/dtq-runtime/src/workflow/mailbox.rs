@@ -141,7 +141,9 @@ impl Mailbox {
                 && *name == signal.name
             {
                 let received = Received { command: *command, signal: Some(position) };
-                return self.precedes_timer(signal.at, journal).then_some((position, received));
+                // A timer of zero length, as in `try_signal`, only asks whether a signal is waiting.
+                let is_poll = self.due_timer(journal).is_some_and(|(_, timer)| self.has_zero_length(timer));
+                return (is_poll || self.precedes_timer(signal.at, journal)).then_some((position, received));
             }
         }
         None

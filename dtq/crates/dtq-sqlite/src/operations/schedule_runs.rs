@@ -106,7 +106,7 @@ pub(super) fn cover_period(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<()>
         txn.conn.query_one(sql, [head.seq], |row| Ok((row.get(0)?, metadata_at(row, 1)?)))?;
     let Some(period) = Period::of(&metadata) else { return Ok(()) };
     let sql = "UPDATE schedules SET covered_until = ?3, revision = revision + 1,
-                   check_at = iif(next_at <= ?4 AND undeclared_at IS NULL, min(check_at, ?4), check_at)
+                   check_at = iif(check_at IS NOT next_at AND undeclared_at IS NULL, min(check_at, ?4), check_at)
                WHERE queue = ?1 AND name = ?2 AND covered_until < ?3";
     txn.conn.execute(sql, params![txn.queue.id, name, period.end.to_string(), txn.now.as_millis()])?;
     txn.update_next_check()
