@@ -46,8 +46,11 @@ unpack_promtool() {
 
 has apt-get || fail "the extended tier needs apt: run it on Debian, for example in a container"
 
-# A standard library works only with the compiler of the same version.
-install windows-std from_conda "rust-std-x86_64-pc-windows-msvc=$(rustc --version | cut -d' ' -f2)"
+# A standard library works only with the compiler of the same version, which conda-forge may not have yet. So this is
+# installed only if the arguments name the part that needs it.
+if [[ " $* " == *" windows "* ]]; then
+    install windows-std from_conda "rust-std-x86_64-pc-windows-msvc=$(rustc --version | cut -d' ' -f2)"
+fi
 install redis-6.2 from_conda redis-server=6.2
 install redis-8.6 from_conda redis-server=8.6
 install valkey-9.1 from_conda valkey-server=9.1

@@ -308,7 +308,7 @@ for part in "$@"; do
 done
 
 step "requirements"
-tests/extended/install.sh
+tests/extended/install.sh "$@"
 
 times=()
 for part in "$@"; do

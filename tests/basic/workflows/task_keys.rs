@@ -172,19 +172,6 @@ async fn a_refused_detached_task_is_a_dead_letter_and_in_the_history(w: &World) 
     worker.stop().await;
 }
 
-#[dtq::task(unique(key = "{poll}", until = "finished"))]
-async fn flow_polls(flow: &Flow, poll: u32) {
-    flow.enqueue(flow_polls::enqueue(poll).delay(HOUR));
-}
-
-async fn a_workflow_that_detaches_itself_with_its_own_key_fails(w: &World) {
-    let fixture = WorkerFixture::new(w);
-    let worker = fixture.worker().await;
-    let error = flow_polls::enqueue(1).on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap_err();
-    assert!(error.failure().unwrap().message.contains("continue_as_new"), "{error}");
-    worker.stop().await;
-}
-
 #[dtq::task(idempotency_key = "report-{size}")]
 async fn flow_report(flow: &Flow, size: usize) -> Result<serde_json::Value, TaskError> {
     flow.run(step_note::enqueue("x".repeat(300))).await?;
@@ -216,7 +203,6 @@ async fn a_step_gets_the_small_result_of_a_pruned_task_and_an_error_for_a_large_
 on_all_stores! {
     a_step_gets_the_small_result_of_a_pruned_task_and_an_error_for_a_large_one,
     a_refused_detached_task_is_a_dead_letter_and_in_the_history,
-    a_workflow_that_detaches_itself_with_its_own_key_fails,
     a_workflow_moves_a_unique_task,
     a_step_that_another_task_has_done_ends_as_that_task_did,
     a_step_waits_for_the_owner_of_its_key_and_never_cancels_it,

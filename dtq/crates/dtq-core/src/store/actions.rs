@@ -241,8 +241,8 @@ pub enum ActionOutcome {
     },
     /// The workflow was not requeued: some of its steps have not ended.
     HasSteps,
-    /// The task was not requeued, because a workflow may have acted on its failure, for example with a refund. The text
-    /// says what has happened. If the requeue is still safe, [force] it.
+    /// The task was not requeued, because a workflow or a schedule may have acted on its failure, for example with a
+    /// refund. The text says what has happened. If the requeue is still safe, [force] it.
     ///
     /// [force]: https://docs.rs/dtq/latest/dtq/admin/struct.Requeue.html#method.force
     NeedsForce(String),

@@ -32,7 +32,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 pub struct Metadata(Option<Arc<BTreeMap<String, String>>>);
 
 impl Metadata {
-    /// The maximum number of pairs, not counting [`Metadata::TRACEPARENT`] and [`Metadata::PERIOD`].
+    /// The maximum number of pairs, not counting the three that dtq adds.
     pub const MAX_PAIRS: usize = 16;
 
     /// The maximum length of a key in bytes.
@@ -46,6 +46,9 @@ impl Metadata {
 
     /// The key of the [`Period`](super::Period) of a schedule's run.
     pub const PERIOD: &'static str = "dtq.period";
+
+    /// The key of the schedule's name in a run whose period is left to the next one if it fails.
+    pub const SCHEDULE: &'static str = "dtq.schedule";
 
     /// Creates metadata without pairs.
     pub const fn new() -> Self {
@@ -102,7 +105,8 @@ impl Metadata {
     /// Returns the rule that the pairs break, if any.
     #[doc(hidden)]
     pub fn validation_error(&self) -> Option<&'static str> {
-        let counted_pairs = self.iter().filter(|(key, _)| ![Self::TRACEPARENT, Self::PERIOD].contains(key)).count();
+        let counted_pairs =
+            self.iter().filter(|(key, _)| ![Self::TRACEPARENT, Self::PERIOD, Self::SCHEDULE].contains(key)).count();
         if counted_pairs > Self::MAX_PAIRS {
             return Some(
                 "a task can have at most 16 pairs, including those that it inherits: pass other data as arguments",

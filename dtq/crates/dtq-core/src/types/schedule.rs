@@ -236,19 +236,28 @@ impl ScheduleSpec {
     /// up to 7 days, so that the result of the latest run stays available.
     #[doc(hidden)]
     pub fn run(&self, period: Period, next_run: Duration) -> NewTask {
+        let mut task = self.task_for(period, next_run);
+        if self.missed == MissedRunPolicy::All {
+            return self.in_order(task);
+        }
+        task.metadata.insert(Metadata::SCHEDULE, self.id.name());
+        task
+    }
+
+    fn task_for(&self, period: Period, next_run: Duration) -> NewTask {
         const MAX_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
         let mut task = self.new_task();
         task.metadata.insert(Metadata::PERIOD, period.to_string());
         if task.policy.retention == Policy::DEFAULT.retention && !self.own_options.is_some_and(|own| own.retention) {
             task.policy.retention = next_run.clamp(Policy::DEFAULT.retention, MAX_RETENTION);
         }
-        if self.missed == MissedRunPolicy::All { self.in_order(task) } else { task }
+        task
     }
 
     /// Returns the task that runs a past period again. No later run replaces or covers it.
     #[doc(hidden)]
     pub fn backfill(&self, period: Period) -> NewTask {
-        self.in_order(NewTask { schedule: None, ..self.run(period, Duration::ZERO) })
+        self.in_order(NewTask { schedule: None, ..self.task_for(period, Duration::ZERO) })
     }
 
     /// Lets a task wait for the earlier ones of the schedule, unless they may overlap.

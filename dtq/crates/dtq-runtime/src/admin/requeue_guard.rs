@@ -1,13 +1,15 @@
-//! Sends actions to the store, and holds back the requeues that a workflow's history forbids.
+//! Sends actions to the store, and holds back the requeues that a workflow's history or a schedule forbids.
 //!
 //! The store checks statuses and keys, but does not interpret histories. So each workflow, and each task that a
-//! workflow has waited for, is [checked](Check) here first. Other tasks pass at once.
+//! workflow has waited for, is [checked](Check) here first. So is a run of a schedule. Other tasks pass at once.
 
 use std::collections::HashSet;
 
 use dtq_core::internal::boxed;
-use dtq_core::store::{ActionOutcome, ActionRequest, RequeueFrom, RequeueMode, Store, StoreError, Target, TaskAction};
-use dtq_core::types::{ErrorKind, Record, TaskId, TaskSummary};
+use dtq_core::store::{
+    ActionOutcome, ActionRequest, RequeueFrom, RequeueMode, ScheduleQuery, Store, StoreError, Target, TaskAction,
+};
+use dtq_core::types::{ErrorKind, Metadata, Record, TaskId, TaskSummary};
 use futures_util::future::try_join_all;
 
 use crate::workflow::requeue_check::Check;
@@ -18,6 +20,9 @@ const CONCURRENT_READS: usize = 16;
 const SUPERSEDED_SAGA: &str = "a later call has superseded it, so it cannot go forward; finish its compensations and \
                                final steps with `--cancel`; if only steps in doubt are left, discard it to keep their \
                                effects, or use `--skip-failed` once they have none";
+
+const HAS_LATER_RUN: &str = "a later run of its schedule covers its period, which would be processed twice, so it can \
+                             be discarded";
 
 /// Applies an action, and returns the outcome for each target.
 ///
@@ -57,7 +62,7 @@ pub(super) async fn act(
 
 /// Returns true if a summary proves that its task needs no check. A task with a key may be shared with a workflow.
 fn is_ordinary(task: &TaskSummary) -> bool {
-    !task.is_step && task.key().is_none() && !task.policy.workflow
+    !task.is_step && task.key().is_none() && !task.policy.workflow && task.metadata.get(Metadata::SCHEDULE).is_none()
 }
 
 enum Decision {
@@ -84,6 +89,11 @@ async fn decide(
     if !task.status.is_terminal() {
         return Ok(Decision::Refuse(ActionOutcome::InvalidStatus(task.status)));
     }
+    // A saga that still has something to undo must be able to do that.
+    let goes_forward = mode.goes_forward() && !has_failed_cleanup(&task);
+    if !force && goes_forward && has_later_run(store, &task).await? {
+        return Ok(Decision::Refuse(ActionOutcome::NeedsForce(HAS_LATER_RUN.to_owned())));
+    }
     let involves_workflow = task.policy.workflow || task.parent.is_some() || task.is_shared;
     if !involves_workflow && mode != RequeueMode::SkipFailed {
         return Ok(Decision::Send(target));
@@ -109,6 +119,15 @@ async fn decide(
         }
     };
     Ok(refusal.map_or(Decision::Send(target), Decision::Refuse))
+}
+
+/// Returns true if a task is an unsuccessful run of a schedule that has gone on without it.
+async fn has_later_run(store: &dyn Store, task: &Record) -> Result<bool, StoreError> {
+    let name = task.metadata.get(Metadata::SCHEDULE).filter(|_| task.status.is_unsuccessful() && task.parent.is_none());
+    let Some(name) = name else { return Ok(false) };
+    let found = store.schedules(task.id.queue(), ScheduleQuery::Named(name.to_owned())).await?.schedules.pop();
+    // The tasks that a run enqueues inherit its metadata.
+    Ok(found.is_some_and(|own| own.spec.task == task.task && own.last_task_id.is_some_and(|last| last != task.id)))
 }
 
 /// Returns the outcome with which the store would refuse an action, if any.

@@ -112,7 +112,7 @@ pub enum EnqueueError {
     /// The idempotency key belongs to a task with other arguments. This call will not run.
     #[error(
         "task {task:?}: the key {key:?} belongs to task {id}, which has other arguments; give a different call a \
-         different key"
+         different `idempotency_key`"
     )]
     #[non_exhaustive]
     OtherArguments {
@@ -125,8 +125,8 @@ pub enum EnqueueError {
     },
     /// The task with this idempotency key has failed, expired or been cancelled. This call will not run.
     #[error(
-        "task {task:?}: the key {key:?} belongs to task {id}, which has ended as {status}; requeue that task, or give \
-         the call a new key with `.idempotency_key(..)`"
+        "task {task:?}: the key {key:?} belongs to task {id}, which has ended as {status}; either run `requeue \
+         {id}`, with `--arguments` if they were wrong, or discard that task and give this call a new `idempotency_key`"
     )]
     #[non_exhaustive]
     NotSucceeded {

@@ -40,9 +40,9 @@ pub(crate) fn names_of(tasks: &[NewTask]) -> Vec<Named> {
 }
 
 /// Returns the error for a task that enqueues itself with a key that it still owns.
-pub(crate) fn own_key(task: String) -> EnqueueError {
+pub(super) fn own_key(task: String) -> EnqueueError {
     let rule = "the running task owns this key, so the call would be skipped: to run again, return \
-                `TaskError::snooze(delay)`, or in a workflow call `flow.continue_as_new`";
+                `TaskError::snooze(delay)`, or use `unique` without `until` or `period`";
     EnqueueError::Invalid { task, option: "key", rule }
 }
 

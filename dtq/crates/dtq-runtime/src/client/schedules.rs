@@ -57,7 +57,7 @@ pub enum ScheduleError {
     #[error(
         "schedule {id}: a backfill needs 1 to {} past runs, and this range has {}",
         Schedules::MAX_BACKFILL,
-        if *.is_empty { "none: widen it" } else { "more: split it" }
+        if *.is_empty { "none: widen it, or swap its start and its end" } else { "more: split it" }
     )]
     #[non_exhaustive]
     Range {

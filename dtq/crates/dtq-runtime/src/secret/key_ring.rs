@@ -15,7 +15,7 @@ const KEYS_VARIABLE: &str = "DTQ_ENCRYPTION_KEYS";
 const MAX_ID_LEN: usize = 32;
 
 /// Why a program that has chosen no key ring refuses a secret.
-pub(crate) const NO_KEY: &str = "a `Secret` needs an encryption key: enable dtq's `encryption` feature, and set \
+pub(crate) const NO_KEY: &str = "a `Secret` needs an encryption key: with dtq's `encryption` feature, set \
     DTQ_ENCRYPTION_KEYS=1:KEY in all your programs, with a KEY from `openssl rand -base64 32`; to store secrets \
     readably, set DTQ_ENCRYPTION_KEYS=none";
 

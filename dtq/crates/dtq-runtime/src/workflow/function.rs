@@ -50,7 +50,7 @@ pub(super) struct Function {
 
 impl Function {
     pub(super) fn new(program: Program) -> Self {
-        let flow = Flow::new(&program);
+        let flow = Flow::new(program.id.clone(), program.task, program.metadata.clone());
         // The context is a placeholder. A workflow cannot take one, because its execution outlives the attempt.
         let future = (program.entry_point)(Context::detached(), program.payload.clone());
         Self { program, flow, future, woken: Arc::new(Woken(true.into())), returned: None }

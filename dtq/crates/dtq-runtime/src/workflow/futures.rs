@@ -40,8 +40,6 @@ pub(super) struct Issued {
     pub(super) calls_workflow: bool,
     /// True for an awaited step whose task has the `inline` option.
     pub(super) is_inline: bool,
-    /// True for a detached call whose key belongs to the workflow itself.
-    pub(super) has_own_key: bool,
     /// The cleanup that the command declares.
     pub(super) cleanup: Option<CleanupCalls>,
 }
@@ -56,7 +54,6 @@ impl Issued {
             tasks: Vec::new(),
             calls_workflow: false,
             is_inline: false,
-            has_own_key: false,
             cleanup: None,
         }
     }
@@ -75,9 +72,6 @@ impl Issued {
                 self.command,
                 self.source_line()
             )));
-        }
-        if let Some(task) = self.tasks.first().filter(|_| self.has_own_key) {
-            return Err(Stop::Failed(crate::client::replies::own_key(task.task.clone()).to_string()));
         }
         let cleanup = self.cleanup_tasks();
         cleanup.iter().try_for_each(check_cleanup).map_err(Stop::Failed)?;

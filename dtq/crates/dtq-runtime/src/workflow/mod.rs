@@ -71,7 +71,6 @@ pub use step::{Step, Steps};
 
 use crate::client::{Call, CallMany, Calls, ClientLimits};
 use crate::task::definition::{StepTask, Task, TaskDef};
-use crate::task::keys::is_skipped_by;
 
 /// The handle through which a workflow runs steps, sleeps and receives signals.
 ///
@@ -147,15 +146,13 @@ pub struct Flow {
     id: TaskId,
     /// The name of the workflow's task.
     task: &'static str,
-    payload: Bytes,
     metadata: Metadata,
     shared: Arc<Mutex<Shared>>,
 }
 
 impl Flow {
-    fn new(program: &function::Program) -> Self {
-        let function::Program { id, task, payload, metadata, .. } = program.clone();
-        Self { id, task, payload, metadata, shared: Arc::default() }
+    fn new(id: TaskId, task: &'static str, metadata: Metadata) -> Self {
+        Self { id, task, metadata, shared: Arc::default() }
     }
 
     /// Runs a task as a step of the workflow, and returns a future for its result.
@@ -200,7 +197,9 @@ impl Flow {
     /// that has other arguments or has not succeeded, the call becomes a dead letter.
     #[track_caller]
     pub fn enqueue<T: Task>(&self, call: Call<T>) {
-        self.detach(call.def(), self.tasks(&call));
+        let tasks = self.tasks(&call);
+        let command = Command::Enqueue(Invocation::new(call.def(), &tasks, None));
+        self.shared().issue(Issued::with_tasks(command, call.def(), tasks));
     }
 
     /// Waits for the next signal with this name, and returns its value.
@@ -467,13 +466,6 @@ impl Flow {
     fn start_step<T>(&self, def: &TaskDef, tasks: Vec<NewTask>, parts: Option<u32>, read: Read<T>) -> FlowFuture<T> {
         let command = Command::Step(Invocation::new(def, &tasks, parts));
         self.wait(Issued { is_inline: def.inline, ..Issued::with_tasks(command, def, tasks) }, read)
-    }
-
-    #[track_caller]
-    fn detach(&self, def: &TaskDef, tasks: Vec<NewTask>) {
-        let command = Command::Enqueue(Invocation::new(def, &tasks, None));
-        let has_own_key = tasks.iter().any(|task| is_skipped_by(def, task, self.task, &self.id, &self.payload));
-        self.shared().issue(Issued { has_own_key, ..Issued::with_tasks(command, def, tasks) });
     }
 
     /// Returns the tasks of a call. Arguments that cannot be encoded stop the execution.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use dtq::prelude::*;
 use dtq::types::Status;
 use dtq::types::schedule::{MissedRunPolicy, Schedule, ScheduleId};
-use dtq::{Call, NewSchedule, Recurrence, RunningWorker, ScheduleError, Task};
+use dtq::{ActionOutcome, Call, NewSchedule, Recurrence, RunningWorker, ScheduleError, Task};
 use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, eventually, on_all_stores};
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -15,7 +15,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 async fn sums_up(ctx: &Context, #[state] probe: &Probe, zero: i64) -> Result<(), TaskError> {
     let period = ctx.period()?;
     let [start, end] = [period.start, period.end].map(|time| (time.as_millis() - zero) / 3_600_000);
-    if probe.count(&format!("broken at {end}")) > probe.count("mended") {
+    if probe.count(&format!("broken at {end}")) > probe.count("fixed") {
         return Err(TaskError::permanent("it is broken"));
     }
     probe.inside(tokio::task::yield_now()).await;
@@ -115,7 +115,7 @@ async fn every_period_runs_once_and_in_order(w: &World) {
     let worker = hourly.after(130).await;
     let letter = eventually("a run fails", async || w.dead_letters().await.pop()).await;
     assert_eq!((hourly.periods().len(), w.stats().await.waiting), (2, 127));
-    hourly.fixture.probe.note("mended");
+    hourly.fixture.probe.note("fixed");
     w.requeue(&letter.id).await;
     dtq_tests::drains("the runs end", async || w.stats().await.unfinished()).await;
     worker.stop().await;
@@ -151,6 +151,24 @@ async fn a_backfill_repeats_past_periods_and_leaves_the_next_one(w: &World) {
     assert!(overlapping.iter().all(|error| matches!(error, Some(ScheduleError::Unfinished { .. }))), "{overlapping:?}");
 }
 
+async fn a_failed_run_needs_force_once_a_later_one_covers_it(w: &World) {
+    let hourly = Hourly::new(w, MissedRunPolicy::Once, sums_up::enqueue).await;
+    hourly.fixture.probe.note("broken at 1");
+    hourly.work_after(0).await;
+    hourly.work_after(1).await;
+    let failed = hourly.stored().await.last_task_id.unwrap();
+    let requeue = || hourly.fixture.client.requeue([failed.clone()]);
+    assert_eq!(requeue().send("").await.unwrap(), [ActionOutcome::Done]);
+    hourly.work_after(0).await;
+
+    hourly.work_after(1).await;
+    assert_eq!(hourly.periods(), ["0..2"]);
+    assert!(matches!(requeue().send("").await.unwrap()[..], [ActionOutcome::NeedsForce(_)]));
+    let dead_letters = hourly.fixture.client.queue("default").dead_letters();
+    assert_eq!(dead_letters.requeue("").await.unwrap().done, 0);
+    assert_eq!(requeue().force().send("").await.unwrap(), [ActionOutcome::Done]);
+}
+
 async fn a_run_by_hand_covers_the_time_until_now(w: &World) {
     let hourly = Hourly::new(w, MissedRunPolicy::Once, sums_up_in_a_step::enqueue).await;
     let worker = hourly.after(0).await;
@@ -168,5 +186,6 @@ on_all_stores! {
     runs_do_not_pile_up_behind_a_backlog,
     every_period_runs_once_and_in_order,
     a_backfill_repeats_past_periods_and_leaves_the_next_one,
+    a_failed_run_needs_force_once_a_later_one_covers_it,
     a_run_by_hand_covers_the_time_until_now,
 }

@@ -6,7 +6,7 @@ mod pause;
 mod prune;
 
 use clap::{Args, Subcommand};
-use dtq_core::types::{Actor, PauseInfo, QueueLimits, QueueName, QueueStats, Timestamp};
+use dtq_core::types::{Actor, PauseInfo, QueueLimits, QueueName, QueueStats, TaskLimit, Timestamp};
 
 use super::PauseAction;
 use crate::cli::error::CliResult;
@@ -122,7 +122,7 @@ fn paused_groups(session: &Session, queue: &QueueName, limits: &QueueLimits) -> 
 fn print_rate_limited(session: &mut Session, queue: &QueueName, limits: &QueueLimits, now: Timestamp) -> CliResult {
     for task in &limits.tasks {
         if let Some(until) = task.rate_limited_until.filter(|until| *until > now) {
-            let name = escape(&task.task);
+            let name = escape(if task.task == TaskLimit::WHOLE_QUEUE { "every task" } else { &task.task });
             let left = span(until.since(now));
             let line = format!(
                 "{name} in {queue:?} is rate limited for another {left} because a service refused a call; `queue \

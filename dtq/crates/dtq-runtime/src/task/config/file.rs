@@ -29,7 +29,7 @@ const OF_TASK: &[Setter<TaskConfig>] = &[
     ("burst", |task, value| Ok(task.burst(or_none(value, number)?))),
     ("group_concurrency", |task, value| Ok(task.group_concurrency(or_none(value, number)?))),
     ("group_rate", |task, value| Ok(task.group_rate(or_none(value, rate)?))),
-    ("cron", |task, value| Ok(task.cron(Some(text(value)?).filter(|_| !is_word(value, "none"))))),
+    ("cron", |task, value| Ok(task.cron((!is_word(value, "none")).then_some(text(value)?)))),
     ("tz", |task, value| Ok(task.tz(text(value)?))),
     ("every", |task, value| Ok(task.every(or_none(value, duration)?))),
     ("missed", |task, value| Ok(task.missed(one_of(value, &MissedRunPolicy::ALL, MissedRunPolicy::as_str)?))),

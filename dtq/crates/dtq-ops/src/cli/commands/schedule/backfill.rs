@@ -1,4 +1,4 @@
-//! The command `schedule backfill`.
+//! The `schedule backfill` command.
 
 use clap::Args;
 use dtq_core::internal::times::TimeBound;
