@@ -105,7 +105,7 @@ pub fn undecodable_message(error: &str) -> String {
     let remedy = if error.starts_with("missing field") {
         "; mark a new argument with `#[arg(default)]`, or a renamed one with `#[arg(alias = \"old_name\")]`"
     } else if error.starts_with("unknown argument") || error.contains("has an unknown field") {
-        "; if it is new, deploy the version that knows it; if it was removed, list it in the option `removed = [..]`"
+        "; if it is new, deploy the version that knows it; if it was removed, list it in the `removed` option"
     } else {
         ""
     };
