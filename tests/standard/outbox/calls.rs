@@ -107,7 +107,7 @@ async fn keys_apply_when_the_row_is_relayed(w: &World) {
 
     f.relay().await;
     assert_eq!(f.numbers().await, [(3, 1), (4, 1), (3, 2)]);
-    assert_eq!(w.stats().await.dead_letters, 1, "the call with other arguments");
+    assert_eq!(f.records::<numbered>().await[2].status, Status::DeadLettered, "the call with other arguments");
     assert_eq!(f.records::<refresh_later>().await.len(), 2);
     assert_eq!((w.stats_of("stored").await.delayed, f.db.errors().await), (1, vec![]));
 }

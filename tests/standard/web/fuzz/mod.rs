@@ -106,7 +106,7 @@ fn valid_requests(now: &str) -> Vec<(&'static str, Value)> {
             json!({ "group": "g", "concurrency": 4, "reset": true, "tasks": { "fuzz_echo": { "rate": "9/s" } } }),
         ),
         ("POST /schedules", scheduled(json!({ "name": "n", "cron": "30 2 * * *", "tz": "UTC", "missed": "skip" }))),
-        ("PUT /schedules/{schedule}", scheduled(json!({ "every": "12h", "overlap": "skip" }))),
+        ("PUT /schedules/{schedule}", scheduled(json!({ "every": "12h", "overlap": "allow" }))),
         ("POST /schedules/{schedule}/pause", reason.clone()),
         ("POST /schedules/{schedule}/resume", reason.clone()),
         ("POST /schedules/{schedule}/backfill", json!({ "from": "2025-03-01", "to": "2025-03-02" })),
