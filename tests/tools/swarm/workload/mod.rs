@@ -107,7 +107,9 @@ impl Caller<'_> {
             let sent = now();
             match self.label(key, call()).await {
                 Ok(handle) => Ok(Ok(Reply { id: handle.id().clone(), is_new: !handle.is_duplicate(), sent })),
-                Err(EnqueueError::InProgress { id, .. }) => Ok(Ok(Reply { id, is_new: false, sent })),
+                Err(EnqueueError::InProgress { id, .. } | EnqueueError::NotSucceeded { id, .. }) => {
+                    Ok(Ok(Reply { id, is_new: false, sent }))
+                }
                 Err(EnqueueError::Store { cause, .. }) if cause.is_transient() => Err(cause),
                 Err(error) => Ok(Err(error)),
             }

@@ -77,10 +77,12 @@ async fn info(operation: &'static str, server: Arc<Connections>) -> Result<(Arc<
 
 /// Returns the text of a reply to INFO. The text is empty if the command is denied, renamed or disabled.
 pub(super) fn info_text(answer: Result<Value>) -> Result<String> {
+    // A sentinel has the same errors for the command that finds the server.
+    let is_unavailable = |detail: &str| {
+        !detail.starts_with("sentinel ") && (detail.contains("NOPERM") || detail.contains("unknown command"))
+    };
     match answer {
-        Err(StoreError::Unusable { detail, .. }) if detail.contains("NOPERM") || detail.contains("unknown command") => {
-            Ok(String::new())
-        }
+        Err(StoreError::Unusable { detail, .. }) if is_unavailable(&detail) => Ok(String::new()),
         Err(StoreError::Rejected { .. }) => Ok(String::new()),
         answer => Ok(reply::text(answer?).unwrap_or_default()),
     }
