@@ -602,7 +602,9 @@ async fn a_lost_attempt_counts_although_the_next_worker_writes_nothing(w: &World
         if let Some(delivery) = w.store().claim(reclaim.clone()).await.unwrap().deliveries.pop() {
             w.retry(&delivery, Duration::ZERO).await;
         }
-        (w.record(handle.id()).await.crashes > 0).then_some(())
+        // The first worker needs no slot to resume it, and may be faster.
+        let record = w.record(handle.id()).await;
+        (record.crashes > 0 || record.status.is_terminal()).then_some(())
     };
     eventually("the workflow is reclaimed", is_reclaimed).await;
 

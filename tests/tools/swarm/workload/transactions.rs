@@ -20,7 +20,7 @@ impl Caller<'_> {
         call: impl Fn() -> Call<T>,
     ) -> anyhow::Result<Reply> {
         let sent = now();
-        let handle = eventually(async || {
+        let commit = async || {
             if fastrand::u8(..8) == 0 {
                 let mut tx = database.begin().await?;
                 self.ledger.write(Event::RolledBack(call().in_transaction(&mut tx).await?.id().clone()));
@@ -30,8 +30,18 @@ impl Caller<'_> {
             let handle = call().in_transaction(&mut tx).await?;
             tx.commit().await?;
             anyhow::Ok(handle)
-        })
-        .await?;
+        };
+        let commit_unless_ended = async || match commit().await {
+            Ok(handle) => Ok(Ok(handle)),
+            Err(error) => match error.downcast_ref() {
+                Some(dtq::EnqueueError::NotSucceeded { id, .. }) => Ok(Err(id.clone())),
+                _ => Err(error),
+            },
+        };
+        let handle = match eventually(commit_unless_ended).await? {
+            Ok(handle) => handle,
+            Err(id) => return Ok(Reply { id, is_new: false, sent }),
+        };
         let owner = eventually(async || handle.merged_into().await).await?;
         Ok(Reply { is_new: owner.is_none(), id: owner.unwrap_or_else(|| handle.id().clone()), sent })
     }
