@@ -25,6 +25,7 @@ use crate::ledger::{Accepted, Event, Ledger, Micros, Promise, now};
 use crate::plan::{Feature, Plan};
 use crate::run::{Run, eventually};
 pub(crate) use producer::Design;
+pub(crate) use transactions::owner_of_refused;
 pub(crate) use workflows::Scenario;
 
 /// The metadata key whose value is the round of the run.

@@ -2,7 +2,7 @@
 
 use dtq::admin::TaskChanges;
 use dtq::database::ActionError;
-use dtq::types::TaskId;
+use dtq::types::{Record, TaskId};
 use dtq::{Call, KeyLookup, Task};
 
 use super::{Caller, NEVER, Reply};
@@ -11,6 +11,12 @@ use crate::handlers::{simple, work};
 use crate::ledger::{Accepted, Event, Promise, now};
 use crate::plan::Feature;
 use crate::run::eventually;
+
+/// Returns the task that has a call's key, if the record is that of a committed call which the store has refused.
+pub(crate) fn owner_of_refused(record: &Record) -> Option<TaskId> {
+    let rest = record.last_failure()?.message.strip_prefix("its key belongs to task ")?;
+    rest.split_once(',')?.0.parse().ok()
+}
 
 impl Caller<'_> {
     /// Some calls are first made in a transaction that is rolled back.
@@ -42,7 +48,11 @@ impl Caller<'_> {
             Ok(handle) => handle,
             Err(id) => return Ok(Reply { id, is_new: false, sent }),
         };
-        let owner = eventually(async || handle.merged_into().await).await?;
+        let owner = match eventually(async || handle.merged_into().await).await? {
+            // The key's task can fail between the call and its commit.
+            None => eventually(async || handle.record().await).await?.as_ref().and_then(owner_of_refused),
+            merged => merged,
+        };
         Ok(Reply { is_new: owner.is_none(), id: owner.unwrap_or_else(|| handle.id().clone()), sent })
     }
 
