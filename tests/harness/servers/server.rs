@@ -116,6 +116,8 @@ impl RedisServer {
         }
         if let Some(clock) = &self.clock {
             clock.preload_into(&mut command);
+            // With a moved clock, this thread's timed waits return at once, and it spins.
+            command.args(["--jemalloc-bg-thread", "no"]);
         }
 
         let log = File::options().create(true).append(true).open(self.dir().join(LOG_FILE))?;
