@@ -109,7 +109,7 @@ async fn with_a_million_tasks(kind: Kind, old: &Path) -> Site {
 
 /// Prints the figures of docs/operations/upgrades.md.
 #[tokio::test]
-#[ignore = "a measurement, which takes ten minutes"]
+#[ignore = "a measurement, which takes twenty minutes"]
 async fn measure_migrations_of_a_million_tasks() {
     for (commit, old) in &*RELEASES {
         for kind in Kind::ALL {
@@ -126,7 +126,7 @@ async fn measure_migrations_of_a_million_tasks() {
             query_of_the_application();
 
             let (began, mut longest) = (Instant::now(), Duration::ZERO);
-            let migration = Program::start(site.command(&todays_program(), None).args(["enqueue", "nightly"]));
+            let migration = Program::start(site.command(&todays_program(), None).args(["store", "migrate"]));
             while !migration.ended() {
                 let asked = Instant::now();
                 query_of_the_application();
