@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
-use dtq::store::{Settlement, Transition};
+use dtq::store::{BATCH, RequeueFrom, Settlement, Target, TaskAction, Transition};
+use dtq::types::Delivery;
 use dtq::{Flow, PostgresOptions, TaskError};
-use dtq_tests::{ProgramFixture, SqlSession, TIMEOUT, WorkerFixture, World, drains, lasting, task};
+use dtq_tests::{ProgramFixture, SqlSession, TIMEOUT, WorkerFixture, World, drains, failure, lasting, task};
 
 use super::{KINDS, own_server, url_of};
 
@@ -128,4 +129,84 @@ async fn the_size_that_counts_towards_the_retention_is_close_to_the_real_one() {
         .parse()
         .unwrap();
     assert!((0.7..1.4).contains(&ratio), "{ratio}");
+}
+
+/// What happens to a batch of tasks between its enqueue and its success.
+#[derive(Clone, Copy, PartialEq)]
+enum Detour {
+    Direct,
+    Delay,
+    Retry,
+    Requeue,
+    /// Each gets a follower in its ordered group, which runs too.
+    Follower,
+}
+
+/// Settles all deliveries in one call.
+async fn settle_all(w: &World, deliveries: Vec<Delivery>, transition: Transition) {
+    assert_eq!(deliveries.len(), BATCH);
+    let settle = |delivery| Settlement { delivery, transition: transition.clone() };
+    w.store().settle(deliveries.into_iter().map(settle).collect()).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_batch_stays_within_its_statements_and_row_versions() {
+    const SUCCESS: Transition = Transition::Succeeded { result: None };
+    const WAIT: Duration = Duration::from_millis(10);
+    let (server, admin) = own_server(&[SETTINGS[0], SETTINGS[1], "pg_stat_statements.track=all"]);
+    admin.run("CREATE EXTENSION pg_stat_statements");
+    let w = World::postgres().await.through(&url_of(&server, "jobs"), PostgresOptions::default());
+    w.succeed(&w.running(task("a")).await).await;
+    // Unlike the server's statistics, this count is current.
+    admin.run(
+        "CREATE SEQUENCE writes; GRANT USAGE ON writes TO jobs;
+         ALTER TABLE dtq.tasks ADD CHECK (nextval('public.writes') > 0) NOT VALID",
+    );
+
+    let [(_, plain), (_, keyed), (_, grouped), (_, ordered), ..] = KINDS;
+    // The statements within all calls together, and the versions of each row in `tasks`. A retry and a key each need a
+    // statement of their own.
+    let cases = [
+        ("plain", plain, Detour::Direct, (50, 3)),
+        ("delayed", plain, Detour::Delay, (75, 4)),
+        ("retried", plain, Detour::Retry, (240, 6)),
+        ("requeued", plain, Detour::Requeue, (90, 5)),
+        ("keyed", keyed, Detour::Direct, (320, 3)),
+        ("grouped", grouped, Detour::Direct, (80, 3)),
+        ("ordered", ordered, Detour::Follower, (170, 7)),
+    ];
+    let mut excesses = Vec::new();
+    for (name, like, detour, budget) in cases {
+        admin.run("SELECT pg_stat_statements_reset(), setval('writes', 1, false)");
+        let delay = if detour == Detour::Delay { WAIT } else { Duration::ZERO };
+        let ids = w.enqueue_new((0..BATCH).map(|n| like(n).delay(delay).build()).collect()).await;
+        match detour {
+            Detour::Direct | Detour::Delay => {}
+            Detour::Retry => {
+                settle_all(&w, w.claim(BATCH).await, Transition::Retry { delay: WAIT, failure: failure("busy") }).await;
+            }
+            Detour::Requeue => {
+                for action in [
+                    TaskAction::Cancel { statuses: Vec::new(), force: false },
+                    TaskAction::requeue(RequeueFrom::Unsuccessful),
+                ] {
+                    w.act(ids.iter().cloned().map(Target::from).collect(), action).await;
+                }
+            }
+            Detour::Follower => {
+                w.enqueue_new((0..BATCH).map(|n| like(n).build()).collect()).await;
+                settle_all(&w, w.claim(BATCH).await, SUCCESS).await;
+            }
+        }
+        w.advance(WAIT);
+        settle_all(&w, w.claim(BATCH).await, SUCCESS).await;
+
+        let number = |sql| admin.run(sql)[0].parse::<usize>().unwrap();
+        let statements = number("SELECT sum(calls) FROM pg_stat_statements WHERE NOT toplevel");
+        let used = (statements, number("SELECT nextval('writes') - 1") / BATCH);
+        if used.0 > budget.0 || used.1 > budget.1 {
+            excesses.push((name, used, budget));
+        }
+    }
+    assert_eq!(excesses, []);
 }

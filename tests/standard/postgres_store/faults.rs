@@ -128,7 +128,7 @@ async fn an_error_inside_the_database_names_its_operation_queue_and_task() {
     let settlement = Settlement { delivery, transition: Transition::Release };
     let error = w.store().settle(vec![settlement]).await.unwrap_err().to_string();
     assert!(error.starts_with("settle: "), "{error}");
-    assert_has(error, &format!("(queue default, task {id}, in save line "));
+    assert_has(error, &format!("(queue default, task {id}, in write_rows line "));
 
     let changes = dtq::admin::TaskChanges::new().priority(9);
     let reason = id.to_string(); // Free text is not taken for an id.

@@ -9,7 +9,7 @@
 //!   lock.
 //! - If earlier programs cannot use the result, the first step raises `oldest_version`.
 //! - Otherwise, their running calls can reach the new functions. So a function or a type gets a new name if its
-//!   parameters, its fields or its duties to its callers change.
+//!   parameters, its fields or its duties to its callers change. A call that then misses the old one has no effect.
 
 use crate::connection::url::Target;
 
@@ -31,10 +31,10 @@ macro_rules! functions {
 
 /// A file may use the types of those before it.
 const FUNCTIONS: &str = functions! {
-    contracts basics chores bounds queues notifications changes gates turns transitions history step_ends order keys
-    enqueue merging schedules outbox clock_changes settle selection suspects claim resumptions cleanup attempts
-    cancellation actions advance overrides manifests registry requests transactions arguments interface inspect repair
-    import probe entry_points
+    contracts basics chores bounds queues notifications changes gates turns transitions save history step_ends order
+    keys enqueue merging schedules outbox clock_changes settle reclaim selection suspects claim resumptions cleanup
+    attempts cancellation actions advance overrides manifests registry requests transactions arguments interface inspect
+    repair import probe entry_points
 };
 
 /// A queue outruns its statistics, so the planner is left only index scans and nested loops. The settings end with the

@@ -1,6 +1,6 @@
 -- `AdminStore::act`.
 --
--- For each task, `act` asks `refusal` whether the action applies, and then calls `apply_action`. A dry run only asks.
+-- For each task, `apply_action` first asks `refusal` whether the action applies. A dry run only asks.
 -- An outcome is an object such as {"outcome": "unchangeable", "other": "reclaimed"}. Its name may be a status to which
 -- the action does not apply.
 
@@ -23,7 +23,7 @@ DECLARE
     _other text := owner_of(_task.queue, '{latest_call}', _task.unique_key, _task.name, _except => _task.public_id);
 BEGIN
     IF _merges AND _other IS NOT NULL AND _action.mode IN ('continue', 'restart') THEN
-        -- A later call has replaced this one. `act` discards an obsolete task.
+        -- A later call has replaced this one. `apply_action` discards an obsolete task.
         IF is_dead_letter(_task) AND _action.payload_hash IS NULL AND NOT _task.workflow_started THEN
             RETURN outcome('obsolete', _other);
         END IF;
@@ -33,7 +33,7 @@ BEGIN
     ELSIF _task.workflow_started AND has_steps(_task.id) THEN
         RETURN outcome('has_steps');
     END IF;
-    _other := key_conflict(_task);
+    _other := CASE WHEN concerns_others(_task) THEN key_conflict(_task) END;
     RETURN CASE WHEN _other IS NOT NULL THEN outcome('key_conflict', _other) END;
 END $$;
 
@@ -103,10 +103,15 @@ BEGIN
     END;
 END $$;
 
-CREATE FUNCTION discard_dead_letter(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION discard_dead_letters(_ids bigint[]) RETURNS void LANGUAGE plpgsql STRICT AS $$
 BEGIN
-    UPDATE tasks SET discarded_at = clock(), delete_at = dead_letter_place(delete_at) WHERE id = _task.id;
-    PERFORM record_change(_task, _event => NULL, _was => 'dead_lettered'), leave_order(ARRAY[_task.id]);
+    WITH discarded AS (
+        UPDATE tasks SET discarded_at = clock(), delete_at = dead_letter_place(delete_at) WHERE id = ANY (_ids)
+        RETURNING queue, public_id
+    )
+    INSERT INTO changes (queue, at, was, subjects, attempts)
+    SELECT queue, clock(), 'dead_lettered', array_agg(public_id), '{}' FROM discarded GROUP BY queue;
+    PERFORM leave_order(_ids);
 END $$;
 
 CREATE FUNCTION reopen_workflow(_workflow bigint, _restarts boolean, _skips_failed boolean) RETURNS void
@@ -117,13 +122,14 @@ BEGIN
     PERFORM append_entry(_workflow, 'requeue', json_build_object('restart', _restarts, 'skip_failed', _skips_failed));
 END $$;
 
-CREATE FUNCTION requeue(_task tasks, _action action, _payload bytea) RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION as_requeued(_task tasks, _action action, _payload bytea) RETURNS tasks LANGUAGE plpgsql AS $$
 DECLARE
     _restarts boolean := _action.mode = 'restart' OR _task.status = 'succeeded';
+    _has_key_or_order boolean := has_key_or_order(_task.idempotency_key, _task.unique_key, _task.ordering);
 BEGIN
-    PERFORM record_change(_task, _event => NULL, _was => CASE WHEN is_dead_letter(_task) THEN _task.status END,
-                          _prunable_bytes => -_task.prunable_bytes);
-    PERFORM take_keys(ARRAY[_task.id]), join_order(ARRAY[_task.id]);
+    IF _has_key_or_order THEN
+        PERFORM take_keys(ARRAY[_task.id]), join_order(ARRAY[_task.id]);
+    END IF;
     IF _task.ordering = 'merge' THEN
         PERFORM keep_latest_call(_task.queue, _task.unique_key, _task.name, clock());
     END IF;
@@ -134,8 +140,10 @@ BEGIN
     IF _payload IS NOT NULL OR _restarts THEN
         PERFORM drop_checkpoint(_task);
     END IF;
-    UPDATE parents SET check_at = NULL, is_only_for_steps = false, is_dropped = false, inherits_protection = false
-    WHERE task = _task.id;
+    IF _task.is_step THEN
+        UPDATE parents SET check_at = NULL, is_only_for_steps = false, is_dropped = false, inherits_protection = false
+        WHERE task = _task.id;
+    END IF;
     IF _task.workflow_started THEN
         PERFORM reopen_workflow(_task.id, _restarts, _skips_failed => _action.mode = 'skip_failed');
     END IF;
@@ -150,21 +158,14 @@ BEGIN
     _task.finished_at := NULL;
     _task.delete_at := NULL;
     _task.discarded_at := NULL;
-    _task.prunable_bytes := NULL;
     _task.settled_lease := NULL;
     _task.cancel_reason := NULL;
     _task.result := NULL;
-    IF is_first(_task) THEN
-        PERFORM make_ready(_task, 'requeued');
-    ELSE
-        PERFORM delay(_task, 'waiting', 'infinity', 'requeued');
-    END IF;
-    IF _action.mode = 'cancel' THEN
-        PERFORM request_cancellation(lock_task(_task.id), _action.reason);
-    END IF;
+    RETURN CASE WHEN NOT _has_key_or_order OR is_first(_task) THEN as_ready(_task)
+                ELSE as_delayed(_task, 'waiting', 'infinity') END;
 END $$;
 
-CREATE FUNCTION change_task(_old tasks, _change action) RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION after_change(_old tasks, _change action) RETURNS tasks LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
     _due_at timestamptz := coalesce(from_millis(_change.due_at_ms), _now + millis(_change.delay_ms));
@@ -172,92 +173,115 @@ DECLARE
 BEGIN
     IF _due_at > _now THEN
         _task.due_is_absolute := _change.due_at_ms IS NOT NULL;
-    END IF;
-
-    IF _due_at > _now AND _task.status = 'retrying' THEN
-        -- A transition would count as a further retry.
-        _task.waiting_since := _now;
-        _task.due_at := _due_at;
-        PERFORM save(_task), note_work(_task.queue);
-    ELSIF _due_at > _now THEN
-        PERFORM reschedule(_task, 'delayed', _due_at);
+        RETURN as_delayed(_task, CASE _task.status WHEN 'retrying' THEN _task.status ELSE 'delayed' END, _due_at);
     ELSIF _due_at IS NOT NULL AND _task.status IN ('delayed', 'retrying') THEN
-        PERFORM promote(_task);
-    ELSIF _task.status <> 'queued' THEN
-        PERFORM save(_task);
-        -- If its time to live had ended, the task was not promoted when it became the first of its group.
-        IF _task.status = 'waiting' AND NOT _task.workflow_started THEN
-            PERFORM start_if_first(_task.id);
-        END IF;
-    ELSIF _task IS DISTINCT FROM _old THEN
-        PERFORM set_status(_task, 'queued', _event => NULL);
+        RETURN as_promoted(_task);
+    ELSIF _task.status = 'queued' AND _task IS DISTINCT FROM _old THEN
+        RETURN as_status(_task, 'queued');
     END IF;
+    -- If its time to live had ended, the task was not promoted when it became the first of its group.
+    RETURN as_ready_if_first(_task);
 END $$;
 
-CREATE FUNCTION apply_action(_task tasks, _action action, _payload bytea) RETURNS jsonb LANGUAGE plpgsql AS $$
+-- Applies an action to tasks of one queue, whose lock the caller holds. Returns the outcomes of the first ones.
+-- It stops when its time is up, and before an id that it has already handled.
+CREATE FUNCTION apply_action(_ids bigint[], _action action, _seen_finished_at bigint[], _payload bytea) RETURNS jsonb[]
+LANGUAGE plpgsql AS $$
+DECLARE
+    _deadline timestamptz := clock_timestamp() + time_limit() / 4;
+    _task tasks;
+    _index int := 0;
+    _outcome jsonb;
+    _outcomes jsonb[] := '{}';
+    _changed tasks[];
+    _discarded bigint[];
+    _purged bigint[];
 BEGIN
-    IF _action.name = 'purge_backlog' AND NOT _task.workflow_started THEN
-        _task.retention_ms := 0;
-    END IF;
-    CASE _action.name
-        WHEN 'cancel', 'purge_backlog' THEN
-            IF _task.is_step THEN
-                PERFORM forbid_revival(_task);
-            END IF;
-            RETURN outcome(request_cancellation(_task, _action.reason, _action.force IS TRUE));
-        WHEN 'run_now' THEN
-            IF _task.status = 'waiting' THEN
-                PERFORM wake(_task.id);
+    FOREACH _task IN ARRAY lock_tasks(_ids) LOOP
+        _index := _index + 1;
+        EXIT WHEN array_position(_ids, _task.id) < _index AND _task.id IS NOT NULL;
+        IF _index > 1 AND (_task.is_step OR _task.is_shared OR _task.workflow OR _task.ordering IS NOT NULL) THEN
+            -- The earlier actions can affect this task.
+            PERFORM save(_changed);
+            _changed := NULL;
+            EXIT WHEN clock_timestamp() > _deadline;
+            _task := lock_task(_task.id);
+        END IF;
+
+        _outcome := refusal(_task, _action, _seen_finished_at[_index]);
+        CASE coalesce(_outcome ->> 'outcome', _action.name)
+            WHEN 'cancel', 'purge_backlog' THEN
+                IF _action.name = 'purge_backlog' AND NOT _task.workflow_started THEN
+                    _task.retention_ms := 0;
+                END IF;
+                IF _task.is_step THEN
+                    PERFORM forbid_revival(_task);
+                END IF;
+                IF _task.status = 'running' OR _task.workflow_started THEN
+                    _outcome := outcome(request_cancellation(_task, _action.reason, _action.force IS TRUE));
+                ELSE
+                    _changed := _changed || as_cancelled(_task, _action.reason);
+                END IF;
+            WHEN 'run_now' THEN
+                IF _task.status = 'waiting' THEN
+                    PERFORM wake(ARRAY[_task.id]);
+                ELSE
+                    PERFORM append_entries(ARRAY[_task.id], ARRAY['"run_now"']) WHERE _task.workflow_started;
+                    _changed := _changed || as_promoted(_task);
+                END IF;
+            WHEN 'change' THEN
+                _changed := _changed || after_change(_task, _action);
+            WHEN 'drop_signals' THEN
+                -- `wake` takes the lock that an append needs.
+                PERFORM wake(ARRAY[_task.id]), append_entries(ARRAY[_task.id], ARRAY['"drop_signals"']);
+            WHEN 'requeue' THEN
+                _changed := _changed || as_requeued(_task, _action, _payload);
+                IF _action.mode = 'cancel' THEN
+                    PERFORM save(_changed);
+                    _changed := NULL;
+                    PERFORM request_cancellation(lock_task(_task.id), _action.reason);
+                END IF;
+            WHEN 'discard', 'obsolete' THEN
+                _discarded := _discarded || _task.id;
+            WHEN 'purge' THEN
+                _purged := _purged || _task.id;
             ELSE
-                PERFORM append_entries(_task.id, ARRAY['"run_now"']) WHERE _task.workflow_started;
-                PERFORM promote(_task);
-            END IF;
-        WHEN 'change' THEN PERFORM change_task(_task, _action);
-        WHEN 'drop_signals' THEN
-            -- `wake` takes the lock that an append needs.
-            PERFORM wake(_task.id), append_entries(_task.id, ARRAY['"drop_signals"']);
-        WHEN 'requeue' THEN PERFORM requeue(_task, _action, _payload);
-        WHEN 'discard' THEN PERFORM discard_dead_letter(_task);
-        WHEN 'purge' THEN PERFORM delete_records(_task.queue, ARRAY[_task.id]);
-    END CASE;
-    RETURN outcome('done');
+                NULL;  -- it is refused
+        END CASE;
+        _outcomes := _outcomes || coalesce(_outcome, outcome('done'));
+    END LOOP;
+    PERFORM save(_changed), discard_dead_letters(_discarded);
+    PERFORM delete_records(own_queue(), _purged) WHERE _purged IS NOT NULL;
+    RETURN _outcomes;
 END $$;
 
+-- Returns the outcomes of the first targets. The client sends the others again.
 CREATE FUNCTION act(_queue int, _request jsonb, _payload bytea) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     _action action := jsonb_populate_record(NULL::action, _request);
-    _target record;
     _now timestamptz;
-    _task tasks;
-    _outcome jsonb;
-    _outcomes jsonb[] := '{}';
-    _deadline timestamptz := clock_timestamp() + time_limit() / 4;
+    _ids bigint[];  -- NULL for a task that does not exist
+    _seen_finished_at bigint[];
+    _outcomes jsonb[];
 BEGIN
     IF NOT _action.dry_run THEN
         PERFORM lock_queue(_queue);
     END IF;
     _now := clock();
-    FOR _target IN SELECT * FROM jsonb_to_recordset(_request -> 'targets') AS target (id text, finished_at bigint) LOOP
-        _target.id := resolve_id(_target.id);
-        SELECT * INTO _task FROM find_task(_target.id, _now) WHERE queue = _queue;
-        IF _action.dry_run THEN
-            _outcome := coalesce(refusal(_task, _action, _target.finished_at), outcome('done'));
-        ELSE
-            _task := lock_task(_task.id);
-            _outcome := coalesce(refusal(_task, _action, _target.finished_at), apply_action(_task, _action, _payload));
-            IF _outcome ->> 'outcome' = 'obsolete' THEN
-                PERFORM discard_dead_letter(_task);
-            END IF;
-        END IF;
-        _outcomes := _outcomes || _outcome;
-        -- The client sends the remaining targets again.
-        EXIT WHEN clock_timestamp() > _deadline;
-    END LOOP;
+    SELECT array_agg(coalesce((SELECT id FROM find_task(target.id, _now) WHERE queue = _queue),
+                              (SELECT id FROM find_task(resolve_id(target.id), _now) WHERE queue = _queue))),
+           array_agg(target.finished_at)
+    INTO _ids, _seen_finished_at FROM jsonb_to_recordset(_request -> 'targets') AS target (id text, finished_at bigint);
+    IF _action.dry_run THEN
+        RETURN coalesce(json_agg(coalesce(refusal(task, _action, seen), outcome('done'))), '[]')
+        FROM unnest(_ids, _seen_finished_at) AS own (id, seen) LEFT JOIN task_with_id(own.id) AS task ON true;
+    END IF;
 
+    _outcomes := apply_action(_ids, _action, _seen_finished_at, _payload);
     -- Unlike `count`, `sum` is NULL for no rows, and `write_audit` then writes nothing.
     PERFORM write_audit(_queue, (_request -> 'audit') || '{"action": "discard"}',
                         sum(1) FILTER (WHERE own ->> 'outcome' = 'obsolete')),
             write_audit(_queue, _request -> 'audit', sum(1) FILTER (WHERE own ->> 'outcome' IN ('done', 'requested')))
-    FROM unnest(_outcomes) AS own WHERE NOT _action.dry_run;
+    FROM unnest(_outcomes) AS own;
     RETURN to_json(_outcomes);
 END $$;

@@ -154,7 +154,7 @@ BEGIN
     END IF;
 
     _action.mode := 'continue';
-    PERFORM requeue(_previous, _action, _payload => NULL);
+    PERFORM save(ARRAY[as_requeued(_previous, _action, _payload => NULL)]);
     UPDATE tasks SET is_step = true WHERE id = _previous.id;
     PERFORM adopt_tasks(_previous.queue, ARRAY[_step], ARRAY[_previous.public_id]);
     RETURN NULL;
@@ -264,7 +264,7 @@ BEGIN
             has_secrets = (_request -> 'has_secrets')::boolean
         WHERE id = _task.id AND _arguments IS NOT NULL;
     ELSE
-        PERFORM append_entries(_task.id, ARRAY[convert_from(_entry, 'UTF8')]);
+        PERFORM append_entries(ARRAY[_task.id], ARRAY[convert_from(_entry, 'UTF8')]);
         IF _request -> 'batches' <> '[]' THEN
             PERFORM enqueue_steps(_request -> 'batches', _rest);
         END IF;
@@ -272,8 +272,7 @@ BEGIN
 
     IF _request ? 'settlement' THEN
         PERFORM settle_one(jsonb_populate_record(NULL::settlement, _request -> 'settlement'), _result => NULL);
-        PERFORM note_free_permits(_queue, ARRAY[id_of(_request #>> '{settlement,id}')])
-        WHERE _queue.concurrency IS NOT NULL OR _queue.revision > 0;
+        PERFORM note_free_permits(_queue, ARRAY[id_of(_request #>> '{settlement,id}')]);
     END IF;
     RETURN true;
 END $$;

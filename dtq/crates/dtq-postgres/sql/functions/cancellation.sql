@@ -24,7 +24,7 @@ BEGIN
 END $$;
 
 -- Runs a dropped task again, because a new call has joined it. A workflow starts from the beginning.
-CREATE FUNCTION revive(_task tasks) RETURNS status LANGUAGE plpgsql AS $$
+CREATE FUNCTION as_revived(_task tasks) RETURNS tasks LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM leave_task(steps, _task, coalesce(_task.cancel_reason, '')) FROM steps
     WHERE task = _task.id AND has_dropped;
@@ -33,7 +33,7 @@ BEGIN
         PERFORM reopen_workflow(_task.id, _restarts => true, _skips_failed => false);
     END IF;
     _task.cancel_reason := NULL;
-    RETURN make_ready(_task, 'released');
+    RETURN as_ready(_task);
 END $$;
 
 CREATE FUNCTION forbid_revival(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
@@ -42,17 +42,17 @@ BEGIN
 END $$;
 
 -- Ends a task as cancelled, unless it was dropped and is needed again.
-CREATE FUNCTION finish_as_cancelled(_task tasks, _reason text) RETURNS status LANGUAGE plpgsql AS $$
+CREATE FUNCTION as_cancelled(_task tasks, _reason text) RETURNS tasks LANGUAGE plpgsql AS $$
 DECLARE
     _parent parents := CASE WHEN _task.is_step THEN parent_of(_task.id) END;
 BEGIN
     IF _parent.is_dropped THEN
         IF NOT _parent.is_only_for_steps OR EXISTS (SELECT FROM steps WHERE task = _task.id AND NOT has_dropped) THEN
-            RETURN revive(_task);
+            RETURN as_revived(_task);
         END IF;
         PERFORM release_idempotency_key(_task);
     END IF;
-    RETURN finish(add_failure(_task, failure_of(_task, 'cancelled', _reason)), 'cancelled');
+    RETURN as_finished(add_failure(_task, failure_of(_task, 'cancelled', _reason)), 'cancelled');
 END $$;
 
 -- A started workflow learns of the request from its history. It then cancels its steps, and compensates unless it is
@@ -70,22 +70,22 @@ BEGIN
 
     IF _force AND _task.status <> 'running' AND NOT has_steps(_task.id) THEN
         -- This needs no worker, so it also ends a workflow whose function no longer exists.
-        PERFORM finish_as_cancelled(_task, _task.cancel_reason);
+        PERFORM save(ARRAY[as_cancelled(_task, _task.cancel_reason)]);
         RETURN 'done';
     ELSIF _task.status < 'queued' THEN
-        PERFORM promote(_task);
+        PERFORM save(ARRAY[as_promoted(_task)]);
     ELSIF _task.status = 'running' THEN
         -- Its worker may be running an inline step.
         INSERT INTO cancellations (queue, task) VALUES (_task.queue, _task.id);
-        PERFORM save(_task), note_work(_task.queue, 'cancellations');
+        PERFORM save(ARRAY[_task]), note_work(_task.queue, 'cancellations');
     ELSIF _is_first_request OR _force THEN
-        PERFORM make_ready(_task, _event => NULL);
+        PERFORM save(ARRAY[as_ready(_task)]);
     END IF;
 
     IF NOT (_is_first_request OR _force) THEN
         RETURN 'requested_before';
     END IF;
-    PERFORM wake(_task.id);
+    PERFORM wake(ARRAY[_task.id]);
     RETURN 'requested';
 END $$;
 
@@ -96,7 +96,7 @@ BEGIN
     IF _task.workflow_started THEN
         RETURN cancel_workflow(_task, _reason, _force);
     ELSIF _task.status <> 'running' THEN
-        PERFORM finish_as_cancelled(_task, _reason);
+        PERFORM save(ARRAY[as_cancelled(_task, _reason)]);
         RETURN 'done';
     ELSIF _task.cancel_reason IS NOT NULL THEN
         RETURN 'requested_before';

@@ -27,7 +27,7 @@ BEGIN
     CASE _chore.kind
         WHEN 'enqueue' THEN RETURN apply_calls(_queue, _chore.items, _deadline);
         WHEN 'cancel', 'change', 'signal', 'complete' THEN RETURN apply_request(_queue.id, _chore.items[1], _deadline);
-        WHEN 'promote' THEN PERFORM promote_if_due(_chore.items[1]);
+        WHEN 'promote' THEN RETURN promote_due(_chore.items, _deadline);
         WHEN 'reclaim' THEN PERFORM reclaim_if_lost(_chore.items[1]);
         WHEN 'delete' THEN PERFORM delete_records(_queue.id, _chore.items);
         WHEN 'clean up' THEN RETURN clean_up_tables(_queue, _events_to_keep);

@@ -41,24 +41,44 @@ LANGUAGE sql STABLE AS $$
     ORDER BY timer_at, own_status, id
 $$;
 
--- The chore `promote`. A scan without locks has found the task, by its `timer_at` or by the `resume_at` of its
--- workflow.
-CREATE FUNCTION promote_if_due(_id bigint) RETURNS void LANGUAGE plpgsql AS $$
+-- The chore `promote`. A scan without locks has found the tasks, by their `timer_at` or by the `resume_at` of their
+-- workflows. Returns false if some are left at the deadline.
+CREATE FUNCTION promote_due(_ids bigint[], _deadline timestamptz) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
-    _task tasks := lock_task(_id);
-    -- Such a workflow waits among the ordinary tasks for a slot, until its `resume_at`.
-    _has_yielded boolean := _task.workflow_started AND _task.level >= front_level();
+    _task tasks;
+    _index int := 0;
+    _promoted tasks[];
+    _slow bigint[] := '{}';
+    _id bigint;
 BEGIN
-    IF _task.timer_at <= clock() THEN
-        PERFORM promote(_task);
-    ELSIF _has_yielded THEN
-        -- This moves it to the level of resumptions.
-        PERFORM set_status(_task, 'queued', _event => NULL);
-    ELSE
-        -- Nothing is due: the task was claimed meanwhile, or changed by hand. Keep the next scan from finding it again.
-        UPDATE workflows SET resume_at = nullif(_task.due_at, 'infinity') WHERE task = _id;
-    END IF;
+    FOREACH _task IN ARRAY lock_tasks(_ids) LOOP
+        _index := _index + 1;
+        IF may_end_slowly(_task, _fails => true) AND has_expired(_task) AND cardinality(_ids) > 1 THEN
+            _slow := _slow || _task.id;
+        ELSIF _task.timer_at <= clock() THEN
+            _promoted := _promoted || as_promoted(_task);
+        ELSIF _task.workflow_started AND _task.level >= front_level() THEN
+            -- It has yielded, and has waited among the ordinary tasks until its `resume_at`. It becomes a resumption.
+            _promoted := _promoted || as_status(_task, 'queued');
+        ELSE
+            -- Nothing is due: the task was claimed meanwhile, or changed by hand. The next scan must not find it again.
+            UPDATE workflows SET resume_at = nullif(_task.due_at, 'infinity') WHERE task = _ids[_index];
+        END IF;
+    END LOOP;
+    PERFORM save(_promoted);
+
+    FOREACH _id IN ARRAY _slow LOOP
+        IF _id <> _slow[1] AND clock_timestamp() > _deadline THEN
+            RETURN false;
+        END IF;
+        PERFORM promote_due(ARRAY[_id], _deadline);
+    END LOOP;
+    RETURN true;
 END $$;
+
+-- Promotes tasks as one chore. Returns false if some are left.
+CREATE FUNCTION promote_all(_queue queues, _ids bigint[]) RETURNS boolean
+RETURN _ids = '{}' OR do_chores(_queue, ARRAY[('promote', _ids)::chore]);
 
 -- Does a batch of the work whose time has come, apart from schedules.
 CREATE FUNCTION fire_timers(_queue queues) RETURNS void LANGUAGE plpgsql AS $$
@@ -70,7 +90,7 @@ DECLARE
 BEGIN
     -- The only timer of a queued task is its expiry. It comes before the others, because it can make a workflow due.
     _expired := ARRAY(SELECT * FROM due_tasks(_queue, '{queued}', _now));
-    PERFORM do_chores(_queue, chore_for_each('promote', _expired));
+    PERFORM promote_all(_queue, _expired);
 
     _due := ARRAY(SELECT * FROM due_tasks(_queue, '{delayed,retrying,waiting}', _now));
     IF cardinality(_due) >= batch_size() THEN
@@ -84,7 +104,7 @@ BEGIN
                          LIMIT batch_size());
         _due := _urgent || ARRAY(SELECT id FROM unnest(_due) AS id WHERE id <> ALL (_urgent));
     END IF;
-    PERFORM do_chores(_queue, chore_for_each('promote', _due));
+    PERFORM promote_all(_queue, _due);
 END $$;
 
 -- Delivers the tasks again that the worker owns but does not list in `owned_leases`, because a reply was lost. Each
@@ -194,16 +214,17 @@ DECLARE
     _attachments bytea[];
 BEGIN
     IF _claim.started <> '{}' THEN
-        SELECT json_agg(delivery), array_agg(task.payload) INTO _deliveries, _attachments
-        FROM unnest(_claim.started) AS own_id, task_with_id(own_id) AS task, LATERAL (
-            SELECT public_id AS id, name, attempt, priority, crashes, metadata,
-                   is_reclaimed, is_suspect, has_checkpoint,
-                   concerns_others(has_key_or_order(idempotency_key, unique_key, ordering), is_step, is_shared),
-                   CASE WHEN is_step THEN step_of_delivery(id) END AS step,
-                   -- While requests are left, the history could lack a signal from one of them.
-                   CASE WHEN workflow AND NOT _claim.has_requests_left THEN short_history(id) END AS history,
-                   to_millis(waiting_since) AS ready_at, to_millis(expires_at) AS expires_at,
-                   max_attempts, max_crashes, timeout_ms, retention_ms, ttl_ms, dead_letter, workflow) AS delivery;
+        SELECT json_agg(delivery), array_agg(payload) INTO _deliveries, _attachments
+        FROM unnest(_claim.started) AS own_id, LATERAL (
+            SELECT delivery, payload FROM tasks, LATERAL (
+                SELECT public_id AS id, name, attempt, priority, crashes, metadata,
+                       is_reclaimed, is_suspect, has_checkpoint, concerns_others(tasks),
+                       CASE WHEN is_step THEN step_of_delivery(id) END AS step,
+                       -- While requests are left, the history could lack a signal from one of them.
+                       CASE WHEN workflow AND NOT _claim.has_requests_left THEN short_history(id) END AS history,
+                       to_millis(waiting_since) AS ready_at, to_millis(expires_at) AS expires_at,
+                       max_attempts, max_crashes, timeout_ms, retention_ms, ttl_ms, dead_letter, workflow) AS delivery
+            WHERE tasks.id = own_id LIMIT 1) AS task;
         IF is_overdue() THEN
             RAISE object_not_in_prerequisite_state
                 USING MESSAGE = 'the claim took so long that its worker may no longer wait for it';
@@ -280,6 +301,7 @@ CREATE FUNCTION claim_with_lock(_claim claim, _timer timestamptz, _has_lost_task
 LANGUAGE plpgsql AS $$
 DECLARE
     _queue queues := lock_queue(_claim.queue);
+    _now timestamptz;
 BEGIN
     IF _claim.owned_leases IS NOT NULL THEN
         _claim := redeliver(_claim, _queue);
@@ -317,9 +339,10 @@ BEGIN
 
     _claim := note_restrictions(_claim, _queue);
     IF _timer <= clock() THEN
-        -- Timers are still due, so many queued tasks may have expired. Selection by name ends those that it meets,
-        -- whereas `start_unrestricted` would read past them in every claim.
-        _claim.by_name := true;
+        -- Many more queued tasks may have expired. Selection by name ends those that it meets, whereas
+        -- `start_unrestricted` would read past them in every claim.
+        _now := clock();
+        _claim.by_name := _claim.by_name OR EXISTS (SELECT FROM due_tasks(_queue, '{queued}', _now));
     END IF;
     _claim := start_within_limits(_claim, _queue);
     _claim.report.next_due_ms := least((_claim.report).next_due_ms, time_to_timer(_queue, _timer));

@@ -29,7 +29,7 @@
 -- queues.sql has the order of locks. These locks have a counterpart in another file:
 --
 --   a running task  `commit_request` takes FOR KEY SHARE while a completion commits. Before a lease ends,
---                   `try_lock_lease`, `reclaim_if_lost` and `settle_successes` take FOR UPDATE, which conflicts with
+--                   `try_lock_lease`, `reclaim_if_lost` and `settle_set` take FOR UPDATE, which conflicts with
 --                   it. `lock_task` and `renew` take FOR NO KEY UPDATE, which does not.
 --   cleanups        `begin_without_lock` and `commit_request` take ROW SHARE on the table, only so that `running_calls`
 --                   finds them.

@@ -19,7 +19,7 @@ CREATE TYPE call AS (
     payload_hash bigint, has_secrets boolean, schedule text, is_step boolean,
     -- Only in a transaction. `waited_ms` is how long it has been ready.
     public_id text, position bigint, committed_at timestamptz, waited_ms bigint,
-    is_repeated boolean  -- an earlier call of the request has one of its keys, or its ordered group
+    is_repeated boolean  -- an earlier call of the request has one of its keys
 );
 
 CREATE FUNCTION is_new_task(_outcome json) RETURNS boolean IMMUTABLE RETURN json_typeof(_outcome) = 'string';
@@ -32,60 +32,120 @@ RETURN greatest(_now, _now + millis(_call.delay_ms), from_millis(_call.due_at_ms
 CREATE FUNCTION expiry_of(_call call, _now timestamptz) RETURNS timestamptz STABLE
 RETURN _now + millis(_call.ttl_ms - coalesce(_call.age_ms, 0));
 
--- Inserts tasks whose keys are free, and returns their ids. With `_must_wait`, they wait for an earlier task
--- (order.sql).
+-- Returns the indexes of the calls that follow another call or a task in their order. One that merges after a delay is
+-- `delayed` first, and `as_promoted` lets it wait.
+CREATE FUNCTION following_calls(_queue int, _calls call[], _now timestamptz) RETURNS bigint[] LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN ARRAY(
+        SELECT index FROM (
+            SELECT *, row_number() OVER (PARTITION BY name, merges, key ORDER BY index) AS place FROM (
+                SELECT ordinality AS index, name, ordering = 'merge' AS merges,
+                       order_key(ordering, unique_key, coalesce(group_name, '')) COLLATE "C" AS key
+                FROM unnest(_calls) WITH ORDINALITY WHERE ordering IS NOT NULL) AS ordered) AS own
+        WHERE NOT (merges AND due_time(_calls[index], _now) > _now)
+          AND (place > 1 OR (SELECT true FROM order_members
+                             WHERE (queue, merges, key, name) = (_queue, own.merges, own.key, own.name)
+                             ORDER BY position DESC LIMIT 1)));
+END $$;
+
+-- The columns of a new task that are not simply those of its call.
+CREATE TYPE placement AS (
+    id bigint, new_public_id text, enqueued_at timestamptz, waiting_since timestamptz, status status, level int,
+    new_position bigint, due_at timestamptz, expires_at timestamptz, timer_at timestamptz, due_is_absolute boolean
+);
+
+-- Inserts tasks whose keys are free, and returns their ids. A task waits if its order already has one (order.sql), and
+-- with `_must_wait` in any case.
 CREATE FUNCTION insert_tasks(_queue queues, _calls call[], _payloads bytea[], _must_wait boolean DEFAULT false)
 RETURNS text[] LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
-    _ids text[];
+    _call call;
+    _number bigint;
+    _new placement;
+    _placements placement[];
+    _followers bigint[];
+    _ids text[] := '{}';
+    -- The same ids, by status.
+    _queued text[];
+    _delayed text[];
+    _waiting text[];
     _lanes lane[];
     _with_keys bigint[];
     _with_order bigint[];
 BEGIN
-    WITH numbered AS (
-        -- `due_at` is NULL if the task is ready.
-        SELECT call.*, nextval('numbers') AS number,
-               _payloads[row_number() OVER ()] AS payload, expiry_of(call, _now) AS expires_at,
-               CASE WHEN _must_wait THEN 'infinity' ELSE nullif(due_time(call, _now), _now) END AS due_at
-        FROM unnest(_calls) AS call
-    ), inserted AS (
-        INSERT INTO tasks (
-            queue, id, public_id, enqueued_at, waiting_since,
-            status, level, position, due_at, expires_at, timer_at, due_is_absolute,
-            group_name, has_group, has_secrets, is_step,
-            name, priority, metadata, on_failure, payload, payload_hash,
-            max_attempts, max_crashes, timeout_ms, retention_ms, ttl_ms, dead_letter, workflow,
-            idempotency_key, key_retention_ms, unique_key, unique_period_ms, ordering, schedule)
-        SELECT _queue.id,
-               -- A call from a transaction already has its id, its age and its position.
-               coalesce(id_of(public_id), number) AS id,
-               coalesce(public_id, public_id_of(_queue.name, priority, _now, number)) AS public_id,
-               CASE WHEN public_id IS NULL THEN _now ELSE _now - millis(age_ms) END AS enqueued_at,
-               _now - millis(coalesce(waited_ms, 0)) AS waiting_since,
-               CASE WHEN _must_wait THEN 'waiting' WHEN due_at IS NULL THEN 'queued' ELSE 'delayed'::status END,
-               CASE WHEN due_at IS NULL THEN level_of(priority) END AS level,
-               CASE WHEN due_at IS NULL THEN coalesce(position, number) END AS position,
-               due_at, expires_at, timer_of(due_at, expires_at, _now) AS timer_at,
-               (due_at_ms > to_millis(_now)) IS TRUE AS due_is_absolute,
-               coalesce(group_name, ''), (group_name <> '') IS TRUE AS has_group, has_secrets IS TRUE, is_step IS TRUE,
-               name, priority, metadata, on_failure, payload, payload_hash,
-               max_attempts, max_crashes, timeout_ms, retention_ms, ttl_ms, dead_letter, workflow,
-               idempotency_key, key_retention_ms, unique_key, unique_period_ms, ordering, schedule
-        FROM numbered
-        RETURNING id, public_id, status, name, has_group, group_name, level, position, ordering,
-                  -- A unique key that merges calls has an order instead of an owner.
-                  idempotency_key IS NOT NULL
-                  OR (unique_key IS NOT NULL AND ordering IS DISTINCT FROM 'merge') AS owns_keys
-    ), recorded AS (
-        INSERT INTO changes (queue, at, event, became, subjects, attempts)
-        SELECT _queue.id, _now, 'queued', status, array_agg(public_id), array_agg(1::bigint)
-        FROM inserted GROUP BY status
-    )
-    SELECT array_agg(public_id),
-           array_agg((name, group_name, level, position)::lane) FILTER (WHERE has_group AND status = 'queued'),
-           array_agg(id) FILTER (WHERE owns_keys), array_agg(id) FILTER (WHERE ordering IS NOT NULL)
-    INTO _ids, _lanes, _with_keys, _with_order FROM inserted;
+    FOREACH _call IN ARRAY _calls LOOP
+        _new := NULL;
+        _number := nextval('numbers');
+        IF _call.public_id IS NULL THEN
+            _new.id := _number;
+            _new.new_public_id := public_id_of(_queue.name, _call.priority, _now, _new.id);
+        ELSE
+            -- A call from a transaction already has its id, its age and its position.
+            _new.id := id_of(_call.public_id);
+            _new.new_public_id := _call.public_id;
+            _new.enqueued_at := _now - millis(_call.age_ms);
+            _new.waiting_since := _now - millis(_call.waited_ms);
+        END IF;
+        _ids := _ids || _new.new_public_id;
+
+        IF _call.delay_ms IS NOT NULL OR _call.due_at_ms IS NOT NULL THEN
+            _new.due_at := nullif(due_time(_call, _now), _now);
+            _new.due_is_absolute := _call.due_at_ms > to_millis(_now);
+        END IF;
+        IF _call.ordering IS NOT NULL THEN
+            _followers := coalesce(_followers, following_calls(_queue.id, _calls, _now));
+            _with_order := _with_order || _new.id;
+        END IF;
+        IF _must_wait OR cardinality(_ids) = ANY (_followers) THEN
+            _new.due_at := 'infinity';
+        END IF;
+        IF _call.ttl_ms IS NOT NULL OR _new.due_at IS NOT NULL THEN
+            _new.expires_at := expiry_of(_call, _now);
+            _new.timer_at := timer_of(_new.due_at, _new.expires_at, _now);
+        END IF;
+
+        IF _new.due_at IS NULL THEN
+            _new.status := 'queued';
+            _new.level := level_of(_call.priority);
+            _new.new_position := coalesce(_call.position, _number);
+            _queued := _queued || _new.new_public_id;
+            IF _call.group_name <> '' THEN
+                _lanes := _lanes || (_call.name, _call.group_name, _new.level, _new.new_position)::lane;
+            END IF;
+        ELSIF _new.due_at < 'infinity' THEN
+            _new.status := 'delayed';
+            _delayed := _delayed || _new.new_public_id;
+        ELSE
+            _new.status := 'waiting';
+            _waiting := _waiting || _new.new_public_id;
+        END IF;
+        -- A unique key that merges calls has an order instead of an owner.
+        IF _call.idempotency_key IS NOT NULL OR _call.unique_key IS NOT NULL AND _call.ordering IS DISTINCT FROM 'merge'
+        THEN
+            _with_keys := _with_keys || _new.id;
+        END IF;
+        _placements := _placements || _new;
+    END LOOP;
+
+    INSERT INTO tasks (
+        queue, id, public_id, enqueued_at, waiting_since,
+        status, level, position, due_at, expires_at, timer_at, due_is_absolute,
+        group_name, has_group, has_secrets, is_step,
+        name, priority, metadata, on_failure, payload, payload_hash,
+        max_attempts, max_crashes, timeout_ms, retention_ms, ttl_ms, dead_letter, workflow,
+        idempotency_key, key_retention_ms, unique_key, unique_period_ms, ordering, schedule)
+    SELECT _queue.id, id, new_public_id, coalesce(enqueued_at, _now), coalesce(waiting_since, _now),
+           status, level, new_position, due_at, expires_at, timer_at, due_is_absolute IS TRUE,
+           coalesce(group_name, ''), (group_name <> '') IS TRUE, has_secrets IS TRUE, is_step IS TRUE,
+           name, priority, metadata, on_failure, _payloads[ordinality], payload_hash,
+           max_attempts, max_crashes, timeout_ms, retention_ms, ttl_ms, dead_letter, workflow,
+           idempotency_key, key_retention_ms, unique_key, unique_period_ms, ordering, schedule
+    FROM unnest(_calls, _placements) WITH ORDINALITY;
+    INSERT INTO changes (queue, at, event, became, subjects, attempts)
+    SELECT _queue.id, _now, 'queued', status, ids, array_fill(1::bigint, ARRAY[cardinality(ids)])
+    FROM (VALUES ('delayed'::status, _delayed), ('waiting', _waiting), ('queued', _queued)) AS own (status, ids)
+    WHERE ids IS NOT NULL;
 
     IF _lanes IS NOT NULL THEN
         PERFORM join_turns(_queue.id, _lanes);
@@ -100,21 +160,9 @@ BEGIN
     RETURN _ids;
 END $$;
 
--- Inserts a task, which waits if its order already has one. Returns its outcome.
-CREATE FUNCTION insert_task(_queue queues, _call call, _payload bytea) RETURNS json LANGUAGE plpgsql AS $$
-DECLARE
-    _now timestamptz := clock();
-    -- Such a call is `delayed` first, and `promote` lets it wait.
-    _merges_after_delay boolean := _call.ordering = 'merge' AND due_time(_call, _now) > _now;
-    _must_wait boolean := false;
-BEGIN
-    IF _call.ordering IS NOT NULL AND NOT _merges_after_delay THEN
-        _must_wait := last_in_order(
-            _queue.id, _call.ordering, order_key(_call.ordering, _call.unique_key, coalesce(_call.group_name, '')),
-            _call.name) IS NOT NULL;
-    END IF;
-    RETURN to_json((insert_tasks(_queue, ARRAY[_call], ARRAY[_payload], _must_wait))[1]);
-END $$;
+-- Inserts one task, and returns its outcome.
+CREATE FUNCTION insert_task(_queue queues, _call call, _payload bytea) RETURNS json
+RETURN to_json((insert_tasks(_queue, ARRAY[_call], ARRAY[_payload]))[1]);
 
 -- Returns the `KeyConflict` between a call and the task that has its idempotency key, or NULL if there is none.
 CREATE FUNCTION conflict_of_repeat(_call call, _status status, _payload_hash bigint) RETURNS text STABLE
@@ -132,9 +180,9 @@ DECLARE
     }'), _payload);
     _task tasks := lock_task(id_of(_outcome #>> '{}'));
 BEGIN
-    PERFORM fail(_task, failure_of(_task, 'permanent', format(
+    PERFORM save(ARRAY[as_failed(_task, failure_of(_task, 'permanent', format(
         'its key belongs to task %s, which has other arguments or has not succeeded; requeue it to run it anyway',
-        _owner)));
+        _owner)))]);
     RETURN _outcome;
 END $$;
 
@@ -170,7 +218,7 @@ BEGIN
         -- A plain task that is being cancelled gives up its unique key.
         RETURN NULL;
     ELSIF _may_take_over AND (_is_cancelled OR (workflow_of(_task.id)).is_closed) THEN
-        -- A call with a delay is `delayed` first, and `promote` lets it wait.
+        -- A call with a delay is `delayed` first, and `as_promoted` lets it wait.
         RETURN to_json((insert_tasks(_queue, ARRAY[_call], ARRAY[_payload],
                                      _must_wait => due_time(_call, clock()) <= clock()))[1]);
     ELSIF _task.is_step AND _task.status <= 'running' AND _call.is_step IS NOT TRUE THEN
@@ -187,19 +235,16 @@ BEGIN
                          WHEN _is_cancelled THEN 'being_cancelled' END);
 END $$;
 
--- Returns the positions of the calls that may meet another task with their key or in their ordered group.
+-- Returns the positions of the calls that may meet another task with their key.
 CREATE FUNCTION contested_calls(_queue int, _calls call[]) RETURNS int[] LANGUAGE plpgsql AS $$
 BEGIN
     RETURN ARRAY(
         SELECT ordinality FROM unnest(_calls) WITH ORDINALITY
-        WHERE has_key_or_order(idempotency_key, unique_key, ordering) AND (
+        WHERE coalesce(idempotency_key, unique_key) IS NOT NULL AND (
             is_repeated
             OR (SELECT true FROM keys WHERE queue = _queue AND key = idempotency_key LIMIT 1)
             OR (SELECT true FROM keys WHERE queue = _queue AND key = unique_key AND kind <> 'latest_call' LIMIT 1)
-            OR (SELECT true FROM order_members
-                WHERE (queue, merges, key)
-                    = (_queue, ordering = 'merge', order_key(ordering, unique_key, coalesce(group_name, '')))
-                LIMIT 1)));
+            OR (SELECT true FROM order_members WHERE queue = _queue AND merges AND key = unique_key LIMIT 1)));
 END $$;
 
 -- Returns the outcome of each call. `_one_by_one` has the ascending indexes of the calls that need their own checks.

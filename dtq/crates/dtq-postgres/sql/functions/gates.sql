@@ -135,41 +135,39 @@ END $$;
 CREATE FUNCTION group_scope(_queue queues, _name text) RETURNS text IMMUTABLE
 RETURN CASE WHEN _queue.declared ?| '{group_concurrency,group_rate}' THEN '' ELSE _name END;
 
--- Returns what the limits and the cooldown of a group permit for tasks with the name of `_limits`. An operator's
--- override replaces the declared limit.
-CREATE FUNCTION group_gate(_queue queues, _limits limits, _group text) RETURNS gate LANGUAGE plpgsql AS $$
-DECLARE
-    _scope text := group_scope(_queue, _limits.name);
-    _declared jsonb := CASE _scope WHEN '' THEN _queue.declared ELSE _limits.declared END;
-    _concurrency bigint := _declared ->> 'group_concurrency';
-    _rate jsonb := _declared -> 'group_rate';
-    _override group_overrides;
-    _state group_states;
-    _running bigint;
-BEGIN
-    SELECT * INTO _override FROM group_overrides WHERE queue = _limits.queue AND group_name = _group;
-    IF _override.pause IS NOT NULL THEN
-        _concurrency := 0;
-    ELSIF FOUND THEN
+-- Returns one row with what the limits and the cooldown of a group permit for tasks with the name of `_limits`. An
+-- operator's override replaces the declared limit. In a join, this becomes a few lookups for each group.
+CREATE FUNCTION gate_of_group(_queue queues, _limits limits, _group text) RETURNS SETOF gate LANGUAGE sql STABLE AS $$
+    SELECT gate.*
+    FROM (SELECT scope, CASE scope WHEN '' THEN _queue.declared ELSE _limits.declared END AS declared
+          FROM (SELECT group_scope(_queue, _limits.name) AS scope) AS own OFFSET 0) AS own
+    LEFT JOIN LATERAL (
         -- The override for this scope comes first, then the one for all tasks, which has the empty name.
-        _concurrency := coalesce((_override.concurrency -> _scope)::bigint, (_override.concurrency -> '')::bigint,
-                                 _concurrency);
-        _rate := coalesce(_override.rates -> _scope, _override.rates -> '', _rate);
-        -- -1 lifts a limit.
-        _concurrency := nullif(_concurrency, -1);
-        _rate := nullif(_rate, '-1');
-        -- An operator's limit counts whole batches. A task with batches cannot declare `group_concurrency`.
-        _concurrency := _concurrency * coalesce((_declared ->> 'batch_size')::bigint, 1);
-    END IF;
+        SELECT CASE WHEN pause IS NOT NULL THEN '0' ELSE coalesce(concurrency -> own.scope, concurrency -> '') END,
+               coalesce(rates -> own.scope, rates -> '')
+        FROM group_overrides WHERE queue = _queue.id AND group_name = _group LIMIT 1
+    ) AS override (concurrency, rate) ON true
+    LEFT JOIN LATERAL (
+        SELECT rate_used_to, rate_used_at, rate_interval, cooldown_until FROM group_states
+        WHERE (queue, group_name, scope) = (_queue.id, _group, own.scope) LIMIT 1) AS state ON true,
+    LATERAL (
+        -- -1 lifts a limit. An operator's limit counts whole batches, and a task with batches cannot declare one.
+        SELECT coalesce(override.concurrency::bigint * coalesce((declared ->> 'batch_size')::bigint, 1),
+                        (declared ->> 'group_concurrency')::bigint) AS concurrency,
+               nullif(coalesce(override.rate, declared -> 'group_rate'), '-1') AS rate) AS limited,
+    gate_of(
+        CASE WHEN limited.concurrency >= 0 THEN limited.concurrency END,
+        CASE WHEN limited.concurrency >= 0 THEN (
+            SELECT count(*) FROM tasks
+            WHERE queue = _queue.id AND status = 'running' AND has_group AND NOT is_resumption AND group_name = _group
+              AND (own.scope = '' OR name = own.scope) AND coalesce(lease_until, 'infinity') >= _queue.min_time) END,
+        limited.rate, rate_used_to, rate_used_at, rate_interval, cooldown_until) AS gate
+$$;
 
-    IF _concurrency IS NOT NULL THEN
-        SELECT count(*) INTO _running FROM tasks
-        WHERE queue = _limits.queue AND status = 'running' AND has_group AND NOT is_resumption AND group_name = _group
-          AND (_scope = '' OR name = _scope) AND coalesce(lease_until, 'infinity') >= _queue.min_time;
-    END IF;
-    SELECT * INTO _state FROM group_states WHERE (queue, group_name, scope) = (_limits.queue, _group, _scope);
-    RETURN gate_of(_concurrency, _running, _rate,
-                   _state.rate_used_to, _state.rate_used_at, _state.rate_interval, _state.cooldown_until);
+-- Returns that row as a value, for use in an expression.
+CREATE FUNCTION group_gate(_queue queues, _limits limits, _group text) RETURNS gate LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN gate FROM gate_of_group(_queue, _limits, _group) AS gate;
 END $$;
 
 -- Lets no task of the same group start for a while, or none that shares its rate if the task has no group. It never

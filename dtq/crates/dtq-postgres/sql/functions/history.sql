@@ -10,18 +10,20 @@ END $$;
 CREATE FUNCTION has_committed(_task tasks) RETURNS boolean STABLE
 RETURN _task.workflow_started AND (workflow_of(_task.id)).has_committed;
 
-CREATE FUNCTION append_entries(_workflow bigint, _entries text[]) RETURNS void LANGUAGE plpgsql AS $$
+-- Appends each entry to the history of the workflow with the same index, unless that has been deleted.
+CREATE FUNCTION append_entries(_workflows bigint[], _entries text[]) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _at timestamptz := clock();
-    _length int := coalesce((SELECT position FROM history WHERE task = _workflow ORDER BY position DESC LIMIT 1), 0);
 BEGIN
     INSERT INTO history (task, position, at, entry)
-    SELECT _workflow, _length + ordinality, _at, entry FROM unnest(_entries) WITH ORDINALITY AS own (entry);
+    SELECT workflow, coalesce((SELECT position FROM history WHERE task = workflow ORDER BY position DESC LIMIT 1), 0)
+                     + cardinality(array_positions(_workflows[:ordinality], workflow)), _at, _entries[ordinality]
+    FROM unnest(_workflows) WITH ORDINALITY AS own (workflow) WHERE (SELECT true FROM workflows WHERE task = workflow);
 END $$;
 
 CREATE FUNCTION append_entry(_workflow bigint, _kind text, _fields json) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    PERFORM append_entries(_workflow, ARRAY[unescaped(json_build_object(_kind, _fields))]);
+    PERFORM append_entries(ARRAY[_workflow], ARRAY[unescaped(json_build_object(_kind, _fields))]);
 END $$;
 
 -- Returns a `HistoryCursor`.
@@ -79,21 +81,31 @@ BEGIN
     SELECT _workflow, cardinality(_entries) + ordinality, at, entry FROM unnest(_later) WITH ORDINALITY;
 END $$;
 
--- Counts reasons to resume a workflow, and makes it ready if it is suspended.
-CREATE FUNCTION wake(_workflow bigint, _reasons bigint DEFAULT 1) RETURNS void LANGUAGE plpgsql AS $$
+-- Counts a reason to resume a workflow for each time that it is listed, and makes those ready that are suspended. They
+-- are all in one queue.
+CREATE FUNCTION wake(_workflows bigint[]) RETURNS void LANGUAGE plpgsql STRICT AS $$
 DECLARE
-    _is_suspended boolean;
+    _suspended bigint[];
     _task tasks;
+    _woken tasks[];
 BEGIN
-    UPDATE workflows SET wakes = wakes + _reasons WHERE task = _workflow
-    RETURNING waits_for IS NOT NULL INTO _is_suspended;
-    _task := lock_task(CASE WHEN _is_suspended THEN _workflow END);
-    IF _task.status < 'queued' THEN
-        PERFORM promote(_task);
-    ELSIF _task.status = 'queued' THEN
-        -- It has yielded, and now becomes a resumption. If it is running, a claim has taken it since.
-        PERFORM set_status(_task, 'queued', _event => NULL);
+    WITH counted AS (
+        UPDATE workflows SET wakes = wakes + cardinality(array_positions(_workflows, task))
+        WHERE task = ANY (_workflows) RETURNING task, waits_for
+    )
+    SELECT array_agg(task) INTO _suspended FROM counted WHERE waits_for IS NOT NULL;
+    IF _suspended IS NULL THEN
+        RETURN;
     END IF;
+    FOREACH _task IN ARRAY lock_tasks(_suspended) LOOP
+        IF _task.status < 'queued' THEN
+            _woken := _woken || as_promoted(_task);
+        ELSIF _task.status = 'queued' THEN
+            -- It has yielded, and now becomes a resumption. If it is running, a claim has taken it since.
+            _woken := _woken || as_status(_task, 'queued');
+        END IF;
+    END LOOP;
+    PERFORM save(_woken);
 END $$;
 
 -- Applies a `Suspension`, and returns the workflow's new status. If a result or a signal has arrived since its worker
@@ -106,7 +118,6 @@ DECLARE
     _timer timestamptz := coalesce(from_millis((_suspension -> 'until')::bigint), 'infinity');
     _due_at timestamptz := CASE WHEN _is_up_to_date THEN greatest(_timer, clock()) ELSE clock() END;
     _kind text := _suspension ->> 'kind';  -- see `SuspensionKind`
-    _status status;
 BEGIN
     _task.is_reclaimed := false;
     _task.due_is_absolute := _is_up_to_date;
@@ -114,7 +125,7 @@ BEGIN
         -- It has made progress, so the next failure is the first.
         _task.attempt := 1;
         _task.failing_since := NULL;
-        _status := delay(_task, 'waiting', _due_at, 'suspended');
+        _task := as_delayed(_task, 'waiting', _due_at);
     ELSIF _kind = 'backoff' THEN
         -- An inline step waits for its retry.
         IF _failure IS NULL THEN
@@ -124,17 +135,18 @@ BEGIN
             _task := add_failure(_task, _failure);
         END IF;
         _task.failing_since := least(_task.failing_since, clock());
-        _status := delay(_task, 'retrying', _due_at, 'retry_scheduled');
+        _task := as_delayed(_task, 'retrying', _due_at);
     ELSIF _is_up_to_date THEN
         -- It yields: an inline step needs a slot, so it waits among the ordinary tasks.
-        _status := set_status(_task, 'queued', 'released', _level => level_of(_task.priority));
+        _task := as_status(_task, 'queued', _level => level_of(_task.priority));
     ELSE
         -- It would yield, but must first read what has arrived, as a resumption.
-        _status := set_status(_task, 'queued', 'released');
+        _task := as_status(_task, 'queued');
     END IF;
+    PERFORM save(ARRAY[_task]);
 
     IF _is_up_to_date THEN
-        -- `set_status` has set `resume_at`, unless the workflow has yielded. Without `waits_for`, a signal or the end
+        -- `save` has set `resume_at`, unless the workflow has yielded. Without `waits_for`, a signal or the end
         -- of a step does not wake it.
         UPDATE workflows
         SET resume_at = coalesce(resume_at, nullif(_due_at, 'infinity')),
@@ -142,7 +154,7 @@ BEGIN
         WHERE task = _task.id;
         PERFORM note_work(_task.queue, 'resumptions') WHERE _due_at < 'infinity';
     END IF;
-    RETURN _status;
+    RETURN _task.status;
 END $$;
 
 -- See `ErrorKind::ends_saga`.
@@ -166,7 +178,7 @@ CREATE FUNCTION append_signal(_task tasks, _entry bytea) RETURNS void LANGUAGE p
 BEGIN
     INSERT INTO workflows AS old (task, queue, signals) VALUES (_task.id, _task.queue, 1)
     ON CONFLICT (task) DO UPDATE SET signals = old.signals + 1;
-    PERFORM append_entries(_task.id, ARRAY[convert_from(_entry, 'UTF8')]), wake(_task.id);
+    PERFORM append_entries(ARRAY[_task.id], ARRAY[convert_from(_entry, 'UTF8')]), wake(ARRAY[_task.id]);
 END $$;
 
 -- Returns a `SignalOutcome`. A receipt recognizes a repeated call.

@@ -50,9 +50,7 @@ CREATE FUNCTION finish_import(_last_number bigint) RETURNS void LANGUAGE plpgsql
 BEGIN
     PERFORM setval('numbers', greatest(_last_number, nextval('numbers')));
     UPDATE tasks SET has_report = true WHERE id IN (SELECT task FROM reports);
-    UPDATE tasks SET prunable_bytes = prunable_size(tasks, result)
-    WHERE status > 'running' AND status <> 'dead_lettered' AND requeues = 0 AND NOT is_kept_step(tasks, status)
-      AND has_default_retention(tasks);
+    UPDATE tasks SET prunable_bytes = prunable_size(tasks, length(payload)) WHERE is_prunable(tasks);
     -- SQLite has the epoch for a cancelled workflow that is due.
     UPDATE workflows SET resume_at = '-infinity' WHERE resume_at = 'epoch';
     PERFORM rebuild(id) FROM queues;

@@ -49,29 +49,30 @@ BEGIN
 END $$;
 
 -- Starts the retention of the idempotency keys of finished tasks, and releases their unique keys.
-CREATE FUNCTION release_keys(_ids bigint[]) RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION release_keys(_tasks tasks[]) RETURNS void LANGUAGE plpgsql STRICT AS $$
 DECLARE
-    _task record;
+    _task tasks;
+    _record_ends_at timestamptz;  -- if a dead letter expired as usual
+    _heir tasks;
 BEGIN
-    FOR _task IN SELECT queue, public_id, name, ordering, idempotency_key, unique_key, delete_at, workflow_started,
-                        least(finished_at + millis(key_retention_ms), delete_at) AS key_expires_at,
-                        unique_period_ms IS NOT NULL AND status = 'succeeded' AS keeps_unique_key
-                 FROM tasks WHERE id = ANY (_ids)
-    LOOP
+    FOREACH _task IN ARRAY _tasks LOOP
+        _record_ends_at := CASE _task.status WHEN 'dead_lettered' THEN dead_letter_place(_task.delete_at)
+                                             ELSE _task.delete_at END;
         IF _task.idempotency_key IS NOT NULL THEN
-            UPDATE keys SET expires_at = _task.key_expires_at
+            UPDATE keys SET expires_at = least(_task.finished_at + millis(_task.key_retention_ms), _record_ends_at)
             WHERE queue = _task.queue AND key = _task.idempotency_key
               AND kind = 'idempotency' AND owner = _task.public_id;
         END IF;
         IF _task.ordering = 'merge' THEN
-            PERFORM keep_latest_call(_task.queue, _task.unique_key, _task.name, _task.delete_at);
-        ELSIF _task.unique_key IS NOT NULL AND NOT _task.keeps_unique_key THEN
+            PERFORM keep_latest_call(_task.queue, _task.unique_key, _task.name, _record_ends_at);
+        ELSIF _task.unique_key IS NOT NULL AND (_task.unique_period_ms IS NULL OR _task.status <> 'succeeded') THEN
             DELETE FROM keys
             WHERE queue = _task.queue AND key = _task.unique_key AND kind <> 'idempotency' AND owner = _task.public_id;
         END IF;
         IF _task.workflow_started THEN
             -- A task that has taken its key over waits for this moment, see `is_first`.
-            PERFORM start_if_first(id_of(owner_of(_task.queue, '{unique}', _task.unique_key, _task.name)));
+            _heir := lock_task(id_of(owner_of(_task.queue, '{unique}', _task.unique_key, _task.name)));
+            PERFORM save(ARRAY[as_ready_if_first(_heir)]) WHERE is_follower(_heir);
         END IF;
     END LOOP;
 END $$;

@@ -12,7 +12,7 @@ RETURN CASE WHEN _has_secrets OR _payload_hash <> _failed.payload_hash
 CREATE FUNCTION allow_attempts(_limit bigint, _used bigint, _count bigint) RETURNS bigint IMMUTABLE STRICT
 RETURN nullif(least(greatest(_limit, _used + _count), max_counter()), max_counter());
 
--- Gives a task another time to live, unless its own ends later. NULL is unlimited. The caller saves it.
+-- Gives a task another time to live, unless its own ends later. NULL is unlimited.
 CREATE FUNCTION extend_ttl(INOUT _task tasks, _ttl_ms bigint, _expires_at timestamptz) LANGUAGE plpgsql AS $$
 BEGIN
     IF coalesce(_expires_at, 'infinity') >= _task.expires_at THEN
@@ -27,10 +27,6 @@ CREATE FUNCTION own_due_time(_task tasks, _now timestamptz) RETURNS timestamptz 
 RETURN CASE WHEN _task.status <> 'delayed' THEN _now
             WHEN _task.expires_at <= _task.due_at THEN 'infinity'
             ELSE greatest(_task.due_at, _now) END;
-
--- Like `delay`, but writes an event only if the status changes.
-CREATE FUNCTION reschedule(_task tasks, _status status, _due_at timestamptz) RETURNS status
-RETURN delay(_task, _status, _due_at, CASE WHEN _status <> _task.status THEN 'retry_scheduled' END);
 
 -- Gives a task the options of a later call. Its time to live, attempts, retention and priority can only grow.
 CREATE FUNCTION adopt_options(INOUT _task tasks, _call call) LANGUAGE plpgsql AS $$
@@ -73,29 +69,23 @@ BEGIN
         -- Other arguments may well succeed, so the backoff is shortened.
         _task.due_at := least(_task.due_at,
                               greatest(least(_task.waiting_since, _now) + _max_backoff, due_time(_call, _now)));
-        PERFORM note_work(_task.queue);
-    END IF;
-    IF _needs_position THEN
-        _task := dequeue(_task);
     END IF;
     _task := adopt_options(_task, _call);
 
     IF _asks_for_later_instant AND NOT _continues THEN
         _task.due_is_absolute := true;
         _task.failing_since := NULL;
-        PERFORM reschedule(_task, 'delayed', due_time(_call, _now));
+        _task := as_delayed(_task, 'delayed', due_time(_call, _now));
     ELSIF _due <> _own_due AND _may_move AND NOT _continues THEN
         _task.due_is_absolute := _call.due_at_ms IS NOT NULL;
-        PERFORM reschedule(_task, 'delayed', _due);
+        _task := as_delayed(_task, 'delayed', _due);
     ELSIF _needs_position THEN
-        PERFORM make_ready(_task, _event => NULL);
+        _task := as_ready(_task);
     ELSE
-        PERFORM save(_task);
         -- If its time to live had ended, the task was not promoted when it became the first.
-        IF _task.status = 'waiting' THEN
-            PERFORM start_if_first(_task.id);
-        END IF;
+        _task := as_ready_if_first(_task);
     END IF;
+    PERFORM save(ARRAY[_task]);
     RETURN _continues;
 END $$;
 
@@ -144,7 +134,7 @@ DECLARE
     _successor tasks;
 BEGIN
     -- A workflow that has started, or has received a signal, is never replaced.
-    IF _task.ordering = 'merge' AND (workflow_of(_task.id)).task IS NULL THEN
+    IF _task.ordering IS NOT DISTINCT FROM 'merge' AND (workflow_of(_task.id)).task IS NULL THEN
         _successor := lock_task(last_in_order(_task.queue, 'merge', _task.unique_key, _task.name));
     END IF;
     -- Without a successor, the last task with the key is the running one itself.
@@ -153,7 +143,7 @@ BEGIN
     ELSIF has_expired(_successor) THEN
         -- End it now. Otherwise a later call could extend its time to live while the earlier task is back in the
         -- backlog.
-        PERFORM finish(_successor, 'expired');
+        PERFORM save(ARRAY[as_finished(_successor, 'expired')]);
         RETURN NULL;
     ELSIF _would_run_again AND _task.has_checkpoint AND _task.payload_hash = _successor.payload_hash THEN
         -- The arguments are equal, so the task continues from its checkpoint, with the newer secrets.
@@ -164,10 +154,10 @@ BEGIN
 END $$;
 
 -- Cancels a task whose attempt has not succeeded, in favour of its successor. That inherits the failure, the crash
--- count and the backoff. `_outcome` is that of the settlement, or 'lost'. `_due_at` is when the task would have run
--- again.
-CREATE FUNCTION supersede(_task tasks, _successor tasks, _outcome text, _failure jsonb, _due_at timestamptz)
-RETURNS status LANGUAGE plpgsql AS $$
+-- count and the backoff, and is saved at once. `_outcome` is that of the settlement, or 'lost'. `_due_at` is when the
+-- task would have run again.
+CREATE FUNCTION as_replaced(_task tasks, _successor tasks, _outcome text, _failure jsonb, _due_at timestamptz)
+RETURNS tasks LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
     _successor_due timestamptz := own_due_time(_successor, _now);
@@ -181,8 +171,8 @@ BEGIN
     END IF;
     IF _successor.due_is_absolute AND _successor_due > _now THEN
         -- Its caller has asked for a later instant, which it keeps.
-        PERFORM save(_successor);
-        RETURN finish_as_superseded(_task, _successor.public_id);
+        PERFORM save(ARRAY[_successor]);
+        RETURN as_superseded(_task, _successor.public_id);
     END IF;
 
     _successor := extend_ttl(_successor, _task.ttl_ms, _task.expires_at);
@@ -193,7 +183,7 @@ BEGIN
     END IF;
 
     IF _outcome = 'lost' AND _task.crashes > 1 THEN
-        PERFORM make_ready(_successor, 'queued', _level => suspect_level());
+        _successor := as_ready(_successor, _level => suspect_level());
     ELSIF _outcome = 'retry' THEN
         -- It continues the attempt numbers, but gets all its own attempts.
         _successor.attempt := _task.attempt;
@@ -204,12 +194,11 @@ BEGIN
             -- Other arguments may well succeed, so they wait for a shorter backoff, or for their own delay.
             _due_at := least(_due_at, greatest(_now + _max_backoff, _successor_due));
         END IF;
-        PERFORM reschedule(_successor, 'retrying', _due_at);
+        _successor := as_delayed(_successor, 'retrying', _due_at);
     ELSIF _successor_due > greatest(_due_at, _now) THEN
         -- The task would have run sooner than the successor's delay ends.
-        PERFORM reschedule(_successor, 'delayed', _due_at);
-    ELSE
-        PERFORM save(_successor);
+        _successor := as_delayed(_successor, 'delayed', _due_at);
     END IF;
-    RETURN finish_as_superseded(_task, _successor.public_id);
+    PERFORM save(ARRAY[_successor]);
+    RETURN as_superseded(_task, _successor.public_id);
 END $$;

@@ -46,36 +46,46 @@ BEGIN
             ORDER BY id DESC LIMIT 1) IS NOT TRUE;
 END $$;
 
--- Appends tasks, whose order keys are all different. A requeued dead letter that has held its group stays at the front.
+-- Appends tasks in this order. A requeued dead letter that has held its group stays at the front.
 CREATE FUNCTION join_order(_ids bigint[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     INSERT INTO order_members (task, position, queue, merges, key, name)
     SELECT id, nextval('numbers'), queue, ordering = 'merge', order_key(ordering, unique_key, group_name), name
-    FROM tasks WHERE id = ANY (_ids) AND ordering IS NOT NULL
+    FROM unnest(_ids) AS own, task_with_id(own) WHERE ordering IS NOT NULL
     ON CONFLICT (task) DO UPDATE SET held_until = NULL;
 END $$;
 
--- A task whose time to live has ended is left to the next claim, so that one transition does not expire a whole group.
-CREATE FUNCTION start_if_first(_id bigint) RETURNS void LANGUAGE plpgsql STRICT AS $$
-DECLARE
-    _task tasks := lock_task(_id);
-BEGIN
-    IF _task.status = 'waiting' AND NOT _task.workflow_started AND NOT has_expired(_task) AND is_first(_task) THEN
-        PERFORM promote(_task);
-    END IF;
-END $$;
+-- Returns true if a task waits only for earlier ones. One whose time to live has ended is left to the next claim, so
+-- that one transition does not expire a whole group.
+CREATE FUNCTION is_follower(_task tasks) RETURNS boolean
+RETURN _task.status = 'waiting' AND NOT _task.workflow_started AND NOT has_expired(_task);
 
--- Removes tasks from their orders, and promotes the tasks that are now first.
-CREATE FUNCTION leave_order(_ids bigint[]) RETURNS void LANGUAGE plpgsql AS $$
+-- Makes a follower ready if no earlier task is left. Returns any other task unchanged.
+CREATE FUNCTION as_ready_if_first(_task tasks) RETURNS tasks
+RETURN CASE WHEN is_follower(_task) AND is_first(_task) THEN as_ready(_task) ELSE _task END;
+
+-- Removes tasks of one queue from their orders, and makes the tasks ready that are now first.
+CREATE FUNCTION leave_order(_ids bigint[]) RETURNS void LANGUAGE plpgsql STRICT AS $$
 DECLARE
-    _follower bigint;
+    _firsts bigint[];
+    _task tasks;
+    _ready tasks[];
 BEGIN
-    FOR _follower IN
+    WITH gone AS (
         DELETE FROM order_members AS own WHERE task = ANY (_ids)
-        RETURNING (SELECT task FROM members_of(own.queue, own.key, own.name, own.merges)
-                   WHERE task <> ALL (_ids) ORDER BY position LIMIT 1)
-    LOOP
-        CONTINUE WHEN _follower IS NULL;
-        PERFORM start_if_first(_follower);
+        RETURNING task, (SELECT task FROM members_of(own.queue, own.key, own.name, own.merges)
+                         WHERE task <> ALL (_ids) ORDER BY position LIMIT 1) AS first
+    )
+    SELECT array_agg(first) INTO _firsts
+    FROM (SELECT first FROM gone WHERE first IS NOT NULL
+          GROUP BY first ORDER BY min(array_position(_ids, task))) AS in_order;
+    IF _firsts IS NULL THEN
+        RETURN;
+    END IF;
+    FOREACH _task IN ARRAY lock_tasks(_firsts) LOOP
+        IF is_follower(_task) THEN
+            _ready := _ready || as_ready(_task);
+        END IF;
     END LOOP;
+    PERFORM save(_ready);
 END $$;

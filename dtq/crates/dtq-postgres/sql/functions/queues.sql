@@ -4,7 +4,7 @@
 -- lock:
 --   - an enqueue without a key, a group or a depth limit
 --   - a claim while no queued task has a group or a limit, and nothing is due
---   - a success without a key, an order or a step
+--   - a success without a key, an order, a step or a schedule
 --   - a renewal
 --   - a write of a workflow that only appends to its history; see `advance`
 --
@@ -66,6 +66,23 @@ END $$;
 CREATE FUNCTION lock_task(_id bigint, OUT _task tasks) LANGUAGE plpgsql STRICT AS $$
 BEGIN
     SELECT * INTO _task FROM tasks WHERE id = _id FOR NO KEY UPDATE;
+END $$;
+
+-- Locks tasks, and returns a row for each id, in which all fields are NULL if there is no such task. The payloads and
+-- the results are left out, because they can be large, and no transition of a task needs its previous ones.
+CREATE FUNCTION lock_tasks(_ids bigint[]) RETURNS tasks[] LANGUAGE plpgsql AS $$
+DECLARE
+    _task tasks;
+    _tasks tasks[] := '{}';
+BEGIN
+    FOR _task IN SELECT task.* FROM unnest(_ids) AS own
+                 LEFT JOIN LATERAL (SELECT * FROM tasks WHERE id = own FOR NO KEY UPDATE) AS task ON true
+    LOOP
+        _task.payload := NULL;
+        _task.result := NULL;
+        _tasks := _tasks || _task;
+    END LOOP;
+    RETURN _tasks;
 END $$;
 
 -- Locks the task with a public id. Returns NULL if its retention is over.

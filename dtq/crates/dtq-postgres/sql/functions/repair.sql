@@ -19,15 +19,13 @@ END $$;
 CREATE FUNCTION open_queue(_name text, _reads_requests boolean, OUT _queue queues, OUT _cleaned_at timestamptz)
 LANGUAGE plpgsql AS $$
 DECLARE
-    _found pg_catalog.record;
+    _cleaned_number bigint;
 BEGIN
-    SELECT own, cleaned_at, cleaned_number INTO _found
-    FROM queue_with_name(_name) AS own LEFT JOIN last_cleanup(own.id) ON true;
-    _queue := _found.own;
+    SELECT * INTO _queue FROM queue_with_name(_name);
+    SELECT cleaned_at, cleaned_number INTO _cleaned_at, _cleaned_number FROM last_cleanup(_queue.id);
     _queue.name := _name;
-    _cleaned_at := _found.cleaned_at;
-    IF (is_within('5 s', _cleaned_at) AND _found.cleaned_number <= pg_sequence_last_value('numbers')) IS NOT TRUE THEN
-        PERFORM catch_up_numbers(greatest(_found.cleaned_number, (_queue.mark).number, (
+    IF (is_within('5 s', _cleaned_at) AND _cleaned_number <= pg_sequence_last_value('numbers')) IS NOT TRUE THEN
+        PERFORM catch_up_numbers(greatest(_cleaned_number, (_queue.mark).number, (
             SELECT number FROM requests
             WHERE _reads_requests AND number >= (SELECT last_value FROM numbers) ORDER BY number DESC LIMIT 1)));
     END IF;

@@ -139,9 +139,7 @@ BEGIN
     FOR _own IN
         SELECT request, keys, number, first_value(number) OVER alike AS first, last_value(number) OVER alike AS last
         FROM unnest(_numbers) WITH ORDINALITY AS own (wanted), LATERAL (
-            SELECT *, requests AS request,
-                   array_remove(ARRAY[idempotency_key, unique_key,
-                                      CASE WHEN body ->> 'ordering' <> 'merge' THEN group_name END], NULL) AS keys
+            SELECT *, requests AS request, array_remove(ARRAY[idempotency_key, unique_key], NULL) AS keys
             FROM requests WHERE number = wanted LIMIT 1) AS found
         WINDOW alike AS (PARTITION BY CASE WHEN coalesce(idempotency_key, unique_key) IS NULL THEN number END,
                                       idempotency_key, unique_key,
@@ -231,8 +229,7 @@ BEGIN
             UPDATE history SET at = time_of(_request.committed_at)
             WHERE FOUND AND task = _id AND position = (SELECT max(position) FROM history WHERE task = _id);
         ELSE
-            _outcome := coalesce(refusal(_task, _action, _seen_finished_at => NULL),
-                                 apply_action(_task, _action, _payload => NULL));
+            _outcome := (apply_action(ARRAY[_id], _action, _seen_finished_at => NULL, _payload => NULL))[1];
         END IF;
         IF _outcome ->> 'outcome' IN ('done', 'requested') THEN
             _applied := _applied + 1;

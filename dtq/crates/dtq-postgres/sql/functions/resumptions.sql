@@ -1,9 +1,9 @@
 -- The claim of started workflows, see `ClaimKind::Resumptions`. They have their own levels and their own index of due
 -- times, so they never wait behind other tasks.
 
--- Call this whenever the status or the due time of a started workflow has changed. That also ends its suspension or its
--- attempt. Its `resume_at` becomes its due time, or NULL if it has none. If it is cancelled and due, that is
--- '-infinity' instead, which even a paused queue looks for.
+-- `save` calls this whenever the status or the due time of a started workflow has changed. That also ends its
+-- suspension or its attempt. Its `resume_at` becomes its due time, or NULL if it has none. If it is cancelled and due,
+-- that is '-infinity' instead, which even a paused queue looks for.
 CREATE FUNCTION track_resumption(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     UPDATE workflows
@@ -60,20 +60,22 @@ DECLARE
     _due_by timestamptz := CASE WHEN _queue.pause IS NULL THEN clock() ELSE '-infinity' END;
     _due bigint[] := ARRAY(SELECT task FROM cancelled_workflows_due(_queue)
                            UNION ALL SELECT task FROM workflows_due(_queue, _due_by) LIMIT batch_size());
-    _id bigint;
+    _own record;
     _task tasks;
     _ids bigint[];
 BEGIN
-    PERFORM do_chores(_queue, chore_for_each('promote', _due));
-    FOR _id IN SELECT * FROM ready_resumptions(_queue, _claim.slots) LOOP
+    PERFORM promote_all(_queue, _due);
+    FOR _own IN SELECT task.* FROM ready_resumptions(_queue, _claim.slots) AS own, LATERAL (
+                    SELECT id, name, length(payload) AS bytes FROM tasks WHERE id = own FOR NO KEY UPDATE) AS task
+    LOOP
         EXIT WHEN _claim.bytes_left <= 0 OR is_overdue();
-        _task := lock_task(_id);
-        IF _task.name = ANY (_claim.unknown) THEN
+        IF _own.name = ANY (_claim.unknown) THEN
+            _task := lock_task(_own.id);
             _task.is_reclaimed := false;
-            PERFORM set_status(_task, 'queued', _event => NULL, _level => level_of(_task.priority));
+            PERFORM save(ARRAY[as_status(_task, 'queued', _level => level_of(_task.priority))]);
         ELSE
-            _ids := _ids || _id;
-            _claim.bytes_left := _claim.bytes_left - length(_task.payload);
+            _ids := _ids || _own.id;
+            _claim.bytes_left := _claim.bytes_left - _own.bytes;
         END IF;
     END LOOP;
     _claim := start_tasks(_claim, _ids);

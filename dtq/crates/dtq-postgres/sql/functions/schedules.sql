@@ -226,11 +226,11 @@ RETURN CASE WHEN yields_to_later_runs(_task)
             THEN nullif((find_schedule(_task.queue, _task.schedule)).last_task, _task.public_id) END;
 
 -- Cancels a failing run in favour of a later one. If that is unfinished, it inherits the time of the first failure.
-CREATE FUNCTION supersede_run(_task tasks, _later text) RETURNS status LANGUAGE plpgsql AS $$
+CREATE FUNCTION as_replaced_run(_task tasks, _later text) RETURNS tasks LANGUAGE plpgsql AS $$
 BEGIN
     UPDATE tasks SET failing_since = least(failing_since, _task.failing_since, clock())
     WHERE id = id_of(_later) AND status <= 'running';
-    RETURN finish_as_superseded(_task, _later);
+    RETURN as_superseded(_task, _later);
 END $$;
 
 -- Returns true if a limit, a cooldown or a pause of its group keeps a queued task from starting.
@@ -311,7 +311,7 @@ BEGIN
         SET attempt = least(_previous.attempt + 1, max_counter()),
             max_attempts = allow_attempts(max_attempts, _used => _previous.attempt, _count => 1)
         WHERE id = id_of(_ids[1]);
-        PERFORM supersede_run(_previous, _ids[1]);
+        PERFORM save(ARRAY[as_replaced_run(_previous, _ids[1])]);
     END IF;
 
     IF _is_by_hand THEN

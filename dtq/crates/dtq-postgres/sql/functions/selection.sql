@@ -175,8 +175,8 @@ BEGIN
     RETURN clock() < _scan_began + interval '50 ms' AND have_pending_actions(_queue, _ids);
 END $$;
 
--- Gives queued tasks the claim's lease, and uses a slot for each. The caller has locked their rows, and has subtracted
--- their payloads from `bytes_left`. `_ids` is NULL if there are none.
+-- Gives queued tasks the claim's lease, and uses a slot for each. The caller has made sure that they stay queued, and
+-- has subtracted their payloads from `bytes_left`. `_ids` is NULL if there are none.
 CREATE FUNCTION start_tasks(INOUT _claim claim, _ids bigint[]) LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
@@ -272,37 +272,26 @@ CREATE FUNCTION count_starts(_claim claim, _queue queues, _started candidate[]) 
 LANGUAGE plpgsql STRICT AS $$
 DECLARE
     _now timestamptz := clock();
-    _lane record;
-    _start_at timestamptz;
-    _continues_batch boolean;
 BEGIN
-    -- The lanes move to the back in the order of their last starts.
-    FOR _lane IN SELECT name, group_name, level, count(*) AS starts, max(position) AS last_position,
-                        min(batch_capacity) - count(*) AS batch_left, bool_or(may_have_rate) AS may_have_rate
-                 FROM unnest(_started) WITH ORDINALITY GROUP BY name, group_name, level ORDER BY max(ordinality)
-    LOOP
-        IF _lane.may_have_rate THEN
-            _start_at := use_rates(_queue, limits_of(_queue.id, _lane.name), _lane.group_name, _lane.starts);
-        ELSE
-            _start_at := _now;
-        END IF;
-        CONTINUE WHEN _lane.group_name = '';
-
+    WITH lanes AS (
+        SELECT *, nextval('numbers') AS new_position,
+               CASE WHEN may_have_rate THEN use_rates(_queue, limits_of(_queue.id, name), group_name, starts)
+                    ELSE _now END AS next_start
+        FROM (SELECT name, group_name, level, count(*) AS starts, max(position) AS last_position,
+                     min(batch_capacity) - count(*) AS missing, bool_or(may_have_rate) AS may_have_rate
+              -- The lanes move to the back in the order of their last starts.
+              FROM unnest(_started) WITH ORDINALITY GROUP BY name, group_name, level ORDER BY max(ordinality)) AS lane
+    ), own AS (
+        SELECT turn.*, starts, last_position, missing, new_position, next_start
+        FROM lanes, turn_of(_queue, lanes.group_name, lanes.name, lanes.level) AS turn
+    ), emptied AS (
         -- A lane that is now empty leaves its rotation.
-        DELETE FROM turns
-        WHERE (queue, generation, group_name, name, level)
-            = (_queue.id, _queue.generation, _lane.group_name, _lane.name, _lane.level)
-          AND queued <= _lane.starts;
-        CONTINUE WHEN FOUND;
-
-        _continues_batch := _lane.batch_left > 0 AND _start_at <= clock();
-        UPDATE turns
-        SET queued = queued - _lane.starts, min_position = _lane.last_position,
-            start_at = _start_at, position = nextval('numbers'),
-            batch_left = _lane.batch_left, batch_worker = CASE WHEN _continues_batch THEN _claim.worker ELSE NULL END
-        WHERE (queue, generation, group_name, name, level)
-            = (_queue.id, _queue.generation, _lane.group_name, _lane.name, _lane.level);
-    END LOOP;
+        DELETE FROM turns USING own WHERE turns.ctid = address AND own.queued <= starts
+    )
+    UPDATE turns
+    SET queued = own.queued - starts, min_position = last_position, start_at = next_start, position = new_position,
+        batch_left = missing, batch_worker = CASE WHEN missing > 0 AND next_start <= clock() THEN _claim.worker END
+    FROM own WHERE turns.ctid = address AND own.queued > starts;
 END $$;
 
 -- Starts up to `_count` candidates in their order, as far as their capacities permit them together. Ends those whose
@@ -315,6 +304,7 @@ DECLARE
     _next candidate;
     _group text;  -- identifies the limits that its group shares
     _task record;
+    _index int := 0;
     -- These four have an element for each task to start.
     _chosen candidate[];
     _ids bigint[];
@@ -324,14 +314,22 @@ DECLARE
     _last_expired candidate;
     _has_ended_all boolean;
 BEGIN
-    FOREACH _next IN ARRAY _candidates LOOP
+    FOR _task IN SELECT status, timer_at, length(payload) AS bytes
+                 FROM unnest(_candidates) AS own LEFT JOIN task_with_id(own.id) ON true
+    LOOP
+        _index := _index + 1;
+        _next := _candidates[_index];
         EXIT WHEN cardinality(_names) >= _count OR _claim.bytes_left <= 0 OR _claim.skips_left <= 0;
         _group := group_scope(_queue, _next.name) || ' ' || _next.group_name;
         CONTINUE WHEN _next.name = ANY (skipped_names(_claim))
             OR occurrences(_names, _next.name) >= _next.name_capacity
             OR occurrences(_groups, _group) >= _next.group_capacity;
 
-        SELECT status, timer_at, length(payload) AS bytes INTO _task FROM tasks WHERE id = _next.id FOR NO KEY UPDATE;
+        IF _next.group_name = '' THEN
+            -- Only the holder of the queue's lock changes a queued task that has a group.
+            SELECT status, timer_at, length(payload) AS bytes INTO _task FROM tasks
+            WHERE id = _next.id FOR NO KEY UPDATE;
+        END IF;
         IF _task.status <> 'queued' THEN
             -- A claim without the queue's lock has taken it.
             _claim.skips_left := _claim.skips_left - 1;
@@ -351,7 +349,7 @@ BEGIN
     END LOOP;
 
     IF _expired IS NOT NULL THEN
-        _has_ended_all := do_chores(_queue, chore_for_each('promote', _expired));
+        _has_ended_all := promote_all(_queue, _expired);
         _claim.skips_left := _claim.skips_left - greatest(cardinality(_expired), _min_skips_for_expiry);
         -- Expired tasks do not use their group's turn, unless they use up the claim. Other groups would then starve.
         IF NOT _has_ended_all OR _claim.skips_left <= 0 OR clock_timestamp() > chore_deadline() THEN
@@ -418,7 +416,7 @@ BEGIN
              capacity_of_name(_claim, limits) AS name_capacity, LATERAL (
             SELECT turn.*, of_group.capacity AS group_capacity, of_group.rate AS group_rate
             FROM rotation(_queue, _level, own.name, _until => _now) AS turn,
-                 group_gate(_queue, limits, turn.group_name) AS of_group
+                 gate_of_group(_queue, limits, turn.group_name) AS of_group
             WHERE of_group.has_permit
               -- No pending request concerns the lane's first tasks.
               AND NOT (_claim.has_requests_left AND should_skip(_queue, _now, ARRAY(
@@ -602,7 +600,7 @@ BEGIN
          name_gate(_queue, limits) AS gate, LATERAL (
         SELECT turn.start_at
         FROM rotation(_queue, own.level, own.name, _until => 'infinity') AS turn,
-             group_gate(_queue, limits, turn.group_name) AS of_group
+             gate_of_group(_queue, limits, turn.group_name) AS of_group
         WHERE of_group.has_permit LIMIT 1) AS turn
     WHERE gate.has_permit;
 END $$;

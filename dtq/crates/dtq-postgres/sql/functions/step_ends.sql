@@ -40,29 +40,27 @@ END $$;
 CREATE FUNCTION record_ends(_ends step_end[]) RETURNS void LANGUAGE plpgsql STRICT AS $$
 DECLARE
     _own record;
-    _ended_steps bigint;
 BEGIN
     FOR _own IN
-        SELECT (step).workflow, (step).workflow_queue, array_agg(DISTINCT (step).number) AS numbers,
-               bool_or((step).is_pivot AND (status = 'succeeded' OR stage = 'committed')) AS commits,
+        SELECT (step).workflow_queue AS queue, array_agg((step).workflow) AS workflows,
+               array_agg((step).number) AS numbers,
+               array_agg((step).workflow)
+                   FILTER (WHERE (step).is_pivot AND (status = 'succeeded' OR stage = 'committed')) AS committed,
                array_agg(format('{"step":{"number":%s,"part":%s,"task":%s,"shared":%s,%s"status":"%s","value":%s}}',
                                 (step).number, coalesce((step).part::text, 'null'), coalesce(to_json(task), 'null'),
-                                (step).is_shared::text,
-                                '"stage":"' || stage || '",', status, value) ORDER BY ordinality) AS entries
-        FROM unnest(_ends) WITH ORDINALITY GROUP BY 1, 2
+                                (step).is_shared::text, '"stage":"' || stage || '",', status, value)) AS entries
+        FROM (SELECT * FROM unnest(_ends) WITH ORDINALITY ORDER BY (step).workflow_queue, ordinality) AS in_order
+        GROUP BY 1
     LOOP
-        CONTINUE WHEN NOT also_lock(_own.workflow_queue);
-        PERFORM FROM workflows WHERE task = _own.workflow FOR NO KEY UPDATE;
-        CONTINUE WHEN NOT FOUND;
-        PERFORM append_entries(_own.workflow, _own.entries);
-        IF _own.commits THEN
-            UPDATE workflows SET has_committed = true WHERE task = _own.workflow;
+        CONTINUE WHEN NOT also_lock(_own.queue);
+        PERFORM FROM workflows WHERE task = ANY (_own.workflows) FOR NO KEY UPDATE;
+        PERFORM append_entries(_own.workflows, _own.entries);
+        IF _own.committed IS NOT NULL THEN
+            UPDATE workflows SET has_committed = true WHERE task = ANY (_own.committed);
         END IF;
-        SELECT count(*) INTO _ended_steps FROM unnest(_own.numbers) AS own
-        WHERE (SELECT true FROM steps WHERE workflow = _own.workflow AND number = own LIMIT 1) IS NULL;
-        IF _ended_steps > 0 THEN
-            PERFORM wake(_own.workflow, _ended_steps);
-        END IF;
+        PERFORM wake(array_agg(workflow))
+        FROM (SELECT DISTINCT unnest(_own.workflows) AS workflow, unnest(_own.numbers) AS number) AS step
+        WHERE (SELECT true FROM steps WHERE (workflow, number) = (step.workflow, step.number) LIMIT 1) IS NULL;
     END LOOP;
 END $$;
 
@@ -71,10 +69,11 @@ CREATE FUNCTION end_steps(_ids bigint[], _stage text DEFAULT NULL) RETURNS void 
 DECLARE
     _steps steps[];
 BEGIN
-    -- Each step gets a copy of the result, so those of all workflows together could exceed the size of an array.
+    -- Each step gets a copy of the result, so those that share tasks could together exceed the size of an array.
     FOR _steps IN
-        WITH ended AS (DELETE FROM steps WHERE task = ANY (_ids) RETURNING workflow, task, position, steps AS step)
-        SELECT array_agg(step ORDER BY array_position(_ids, task), position) FROM ended GROUP BY workflow
+        WITH ended AS (DELETE FROM steps WHERE task = ANY (_ids) RETURNING *, steps AS step)
+        SELECT array_agg(step ORDER BY array_position(_ids, task), position) FROM ended
+        GROUP BY CASE WHEN is_shared THEN workflow ELSE 0 END
     LOOP
         PERFORM record_ends(ARRAY(
             SELECT (step, public_id, status, _stage, end_value(status, result, failures))::step_end

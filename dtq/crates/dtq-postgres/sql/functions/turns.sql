@@ -9,13 +9,24 @@
 -- Where a queued task of a group waits.
 CREATE TYPE lane AS (name text COLLATE "C", group_name text COLLATE "C", level int, position bigint);
 
+-- Suspects and resumptions take no turns, and a task that is not queued has no level.
+CREATE FUNCTION takes_turns(_group text, _level int) RETURNS boolean IMMUTABLE
+RETURN _group <> '' AND _level >= front_level();
+
 -- The turns of a queue. The caller holds its lock, or has read its row in the same snapshot.
 CREATE FUNCTION turns_of(_queue queues) RETURNS SETOF turns LANGUAGE sql STABLE AS $$
     SELECT * FROM turns WHERE (queue, generation) = (_queue.id, _queue.generation)
 $$;
 
+-- Finds the turn of a lane. In a join, this is always one lookup for each row.
+CREATE FUNCTION turn_of(_queue queues, _group text, _name text, _level int) RETURNS TABLE (address tid, queued bigint)
+LANGUAGE sql STABLE AS $$
+    SELECT ctid, queued FROM turns
+    WHERE (queue, generation, group_name, name, level) = (_queue.id, _queue.generation, _group, _name, _level) LIMIT 1
+$$;
+
 -- Counts a new queued task in each of these lanes. A lane that was empty joins its rotation at the back.
-CREATE FUNCTION join_turns(_queue int, _lanes lane[]) RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION join_turns(_queue int, _lanes lane[]) RETURNS void LANGUAGE plpgsql STRICT AS $$
 DECLARE
     _now timestamptz := clock();
 BEGIN
@@ -30,28 +41,19 @@ BEGIN
     SET queued = old.queued + excluded.queued, min_position = least(old.min_position, excluded.min_position);
 END $$;
 
--- Takes a task out of the order of queued tasks without starting it, if it is queued. A lane that becomes empty leaves
--- its rotation. The caller saves the task.
-CREATE FUNCTION dequeue(INOUT _task tasks) LANGUAGE plpgsql AS $$
+-- Subtracts a task that has not started from each of these lanes. A lane that becomes empty leaves its rotation.
+CREATE FUNCTION leave_turns(_queue int, _lanes lane[]) RETURNS void LANGUAGE plpgsql STRICT AS $$
 DECLARE
-    -- Suspects and resumptions take no turns, and a task that is not queued has no level.
-    _takes_turns boolean := _task.group_name <> '' AND _task.level >= front_level();
-    _generation bigint;
+    _locked queues := read_queue(_queue);
 BEGIN
-    IF _takes_turns THEN
-        _generation := (read_queue(_task.queue)).generation;
-        DELETE FROM turns
-        WHERE (queue, generation, group_name, name, level)
-            = (_task.queue, _generation, _task.group_name, _task.name, _task.level)
-          AND queued = 1;
-        IF NOT FOUND THEN
-            UPDATE turns SET queued = queued - 1
-            WHERE (queue, generation, group_name, name, level)
-                = (_task.queue, _generation, _task.group_name, _task.name, _task.level);
-        END IF;
-    END IF;
-    _task.level := NULL;
-    _task.position := NULL;
+    WITH own AS (
+        SELECT turn.*, tasks
+        FROM (SELECT group_name, name, level, count(*) AS tasks FROM unnest(_lanes) GROUP BY 1, 2, 3) AS lane,
+             turn_of(_locked, lane.group_name, lane.name, lane.level) AS turn
+    ), emptied AS (
+        DELETE FROM turns USING own WHERE turns.ctid = address AND own.queued <= tasks
+    )
+    UPDATE turns SET queued = own.queued - tasks FROM own WHERE turns.ctid = address AND own.queued > tasks;
 END $$;
 
 -- Moves a lane that has started no task to the back of its rotation. For a lane without a group, it does nothing.

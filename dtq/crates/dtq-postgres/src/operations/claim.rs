@@ -17,8 +17,8 @@ use super::records::enqueued_at;
 use crate::PostgresStore;
 use crate::json::{Time, millis, object};
 
-/// A token is `TASK.LEASE`. It ends with this if the task has a key, an order or a step, so that its success needs a
-/// lock.
+/// A token is `TASK.LEASE`. It ends with this if the task has a key, an order, a step or a schedule, so that its
+/// success needs a lock.
 const CONCERNS_OTHERS: &str = "k";
 
 /// The pause before the renewal of a locked task is repeated.

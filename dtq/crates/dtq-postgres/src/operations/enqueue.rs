@@ -28,8 +28,8 @@ impl PostgresStore {
             // The store looks up the keys of a batch before it inserts any task, so it would miss a duplicate within
             // the batch.
             let mut is_repeated = None;
-            for key in keys_of(task) {
-                if !seen.insert(key) {
+            for (kind, key) in keys_of(task).into_iter().enumerate() {
+                if key.is_some() && !seen.insert((kind, key)) {
                     is_repeated = Some(true);
                 }
             }
@@ -57,12 +57,10 @@ impl Outcome {
     }
 }
 
-/// Returns the keys of a task, and its ordered group.
-fn keys_of(task: &NewTask) -> impl Iterator<Item = &str> {
+fn keys_of(task: &NewTask) -> [Option<&str>; 2] {
     let idempotency_key = task.idempotency.as_ref().map(|idempotency| idempotency.key.as_str());
     let unique_key = task.unique.as_ref().map(|unique| unique.key.as_str());
-    let ordered_group = if task.ordered.is_some() { Some(task.group.as_deref().unwrap_or_default()) } else { None };
-    [idempotency_key, unique_key, ordered_group].into_iter().flatten()
+    [idempotency_key, unique_key]
 }
 
 /// Returns a value of the SQL type `call`.
@@ -87,7 +85,7 @@ pub(super) fn call_json(task: &NewTask) -> Value {
 }
 
 pub(super) fn has_key_or_order(task: &NewTask) -> bool {
-    keys_of(task).next().is_some()
+    task.idempotency.is_some() || task.unique.is_some() || task.ordered.is_some()
 }
 
 fn required_fields(name: &str, priority: Priority, policy: &Policy) -> Value {
