@@ -5,17 +5,18 @@ use std::sync::atomic::Ordering;
 
 use dtq::PostgresOptions;
 use dtq::store::postgres::CallCounts;
-use dtq::store::{BATCH, Settlement, Transition};
-use dtq::types::{NewTask, WorkflowStep};
+use dtq::store::{AdvanceRequest, BATCH, Settlement, Transition};
+use dtq::types::{Delivery, NewTask, WorkflowStep};
 use dtq_tests::workflow_requests::first_advance;
 use dtq_tests::{World, claim_request, failure, task};
+use futures_util::future::{join_all, try_join_all, try_join3};
 
 use super::KINDS;
 
 /// Returns a store, and a function that returns the number of its statements since the last time.
 async fn counted() -> (World, impl Fn() -> usize) {
     let (w, counts) = (World::postgres().await, Arc::<CallCounts>::default());
-    let url = w.place();
+    let url = w.place() + "&response_timeout=60s";
     (w.through(&url, PostgresOptions::default().count_calls(Arc::clone(&counts))), move || {
         counts.total.swap(0, Ordering::Relaxed)
     })
@@ -57,4 +58,58 @@ async fn large_payloads_are_sent_and_claimed_a_few_at_a_time() {
         let sizes: Vec<_> = claimed.deliveries.iter().map(|delivery| delivery.payload.len()).collect();
         assert_eq!((sizes, claimed.more), (vec![1 << 20; count], more));
     }
+}
+
+/// Starts workflows, and returns their first writes. With `has_step`, each enqueues a step.
+async fn first_writes(w: &World, count: usize, has_step: bool) -> Vec<AdvanceRequest> {
+    w.enqueue_many(count, || task("flow").workflow()).await;
+    let write = |delivery: Delivery| {
+        let step = Some(WorkflowStep::new(delivery.lease.task_id.clone(), 0));
+        let step = has_step.then(|| dtq_core::build!(NewTask { step, ..task("step").build() }));
+        first_advance(&delivery.lease, Vec::from_iter(step))
+    };
+    w.claim(count).await.into_iter().map(write).collect()
+}
+
+/// Keeps the first of some writes in flight until all have been made.
+async fn together<T>(w: &World, writes: impl Future<Output = T>) -> T {
+    let blocker = w.schema().unwrap().session();
+    blocker.run("BEGIN; LOCK history");
+    tokio::join!(biased; writes, async { blocker.run("COMMIT") }).0
+}
+
+#[tokio::test]
+async fn the_simultaneous_writes_of_workflows_share_a_statement() {
+    let (w, statements) = counted().await;
+    let store = w.store();
+    for has_step in [false, true] {
+        let mut writes = first_writes(&w, 20, has_step).await;
+        writes[7].writes = 1;
+        statements();
+        let replies = together(&w, try_join_all(writes.into_iter().map(|write| store.advance(write)))).await.unwrap();
+        assert_eq!(replies, Vec::from_iter((0..20).map(|index| index != 7)));
+        assert_eq!(statements(), 2, "the first one, and all others");
+    }
+    assert_eq!(w.stats().await.queued, 19);
+}
+
+#[tokio::test]
+async fn a_write_that_is_locked_or_rejected_affects_no_other_in_its_statement() {
+    let (w, _) = counted().await;
+    let store = w.store();
+    let mut writes = first_writes(&w, 3, false).await;
+    let blocker = w.schema().unwrap().session();
+    blocker.run(&format!("BEGIN; SELECT FROM tasks WHERE public_id = '{}' FOR UPDATE", writes[1].lease.task_id));
+    let [first, locked, last] = [0, 1, 2].map(|index| store.advance(writes[index].clone()));
+    let unlock_after_last = async {
+        let reply = last.await;
+        blocker.run("COMMIT");
+        reply
+    };
+    assert_eq!(together(&w, try_join3(first, locked, unlock_after_last)).await.unwrap(), (true, true, true));
+
+    writes = first_writes(&w, 3, false).await;
+    writes[1].read.position = usize::MAX;
+    let replies = together(&w, join_all(writes.into_iter().map(|write| store.advance(write)))).await;
+    assert!(matches!(replies[..], [Ok(true), Err(_), Ok(true)]), "{replies:?}");
 }

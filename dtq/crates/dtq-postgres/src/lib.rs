@@ -20,8 +20,10 @@ use connection::io_thread::IoThread;
 pub use connection::options::{CallCounts, PostgresOptions};
 use connection::pool::Pool;
 use connection::url::Target;
+use dtq_core::store::batching::Batcher;
 use dtq_core::store::{Result, StoreError, StoreKind, StoreLocation};
 use notifications::Notifications;
+use operations::writes::Write;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -38,6 +40,9 @@ pub struct PostgresStore {
     /// True once a call has found the tables.
     has_tables: Arc<AtomicBool>,
     for_transactions: Arc<operations::transactions::Cache>,
+    /// Two, so that a write that needs no lock on its queue never waits for one.
+    writes_with_lock: Arc<Batcher<Write>>,
+    writes_without_lock: Arc<Batcher<Write>>,
 }
 
 impl PostgresStore {
@@ -62,6 +67,8 @@ impl PostgresStore {
             has_remote_locks: true,
         };
         Ok(Self {
+            writes_with_lock: Batcher::new(&location),
+            writes_without_lock: Batcher::new(&location),
             location: Arc::new(location),
             target,
             pool,

@@ -38,6 +38,7 @@ mod workers;
 mod workflows;
 
 // The code that the stores share.
+pub mod batching;
 pub mod call_counts;
 pub mod credentials;
 pub mod outbox_sql;

@@ -71,7 +71,8 @@ FOR _operation IN SELECT * FROM (VALUES
 
     ('history', _own, $$ SELECT * INTO body, attachments FROM read_history(_request, clock()) $$),
     ('advance', _with_steps, $$
-        body := advance(_queue, _request, _attachments);
+        body := CASE WHEN _request ? 'batch' THEN advance_all(_queue, _request, _attachments)
+                     ELSE to_json(advance(_queue, _request, _attachments)) END;
         must_wait := body IS NULL $$),
     ('signal', _own, $$ body := send_signal(lock_queue(_queue.id), _request, _attachments[1]) $$),
     ('unfinished_steps', _none, $$ body := unfinished_steps(_request) $$),

@@ -11,6 +11,7 @@ mod steps;
 mod tasks;
 pub(crate) mod transactions;
 mod wait;
+pub(crate) mod writes;
 
 use std::sync::Arc;
 

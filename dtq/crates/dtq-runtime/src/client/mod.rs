@@ -3,7 +3,6 @@
 
 pub(crate) mod action_call;
 mod actor;
-mod batching;
 mod by_key;
 mod call;
 pub(crate) mod changes;
@@ -41,7 +40,6 @@ use std::time::Duration;
 
 pub use action_call::ActionCall;
 use action_call::Targets;
-use batching::Batcher;
 pub(crate) use by_key::KeyQuery;
 pub use by_key::{KeyLookup, lookup_of_call};
 pub use call::{Call, CallMany};
@@ -50,6 +48,7 @@ pub use current::ClientScope;
 pub(crate) use defaults::RuntimeUser;
 use dtq_core::build;
 use dtq_core::internal::failpoint;
+use dtq_core::store::batching::Batcher;
 use dtq_core::store::{ActionOutcome, ActionRequest, EnqueueOutcome, EventQuery, Store, StoreError, StoreWarning};
 use dtq_core::types::{Actor, EventPage, NewTask, ProgramVersion, QueueName, Record, RelayInfo, TaskId, WorkerInfo};
 pub(crate) use encoder::Encoder;
@@ -124,7 +123,7 @@ pub struct Client {
 
 struct Inner {
     store: Arc<dyn Store>,
-    batcher: Arc<Batcher>,
+    batcher: Arc<Batcher<NewTask>>,
     watch: CompletionWatcher,
     /// Callback for the store's reply to each enqueued task.
     recorder: Option<Recorder>,
@@ -236,7 +235,7 @@ impl Client {
     }
 
     fn new(store: Arc<dyn Store>, recorder: Option<Recorder>) -> Self {
-        let batcher = Batcher::new(store.clone());
+        let batcher = Batcher::new(store.location());
         let watch = CompletionWatcher::new(store.clone());
         Self {
             inner: Arc::new(Inner {
@@ -536,7 +535,14 @@ impl Client {
 
         let store = &self.inner.store;
         let after = self.limits().time_for(count);
-        let replies = match timeout(after, self.inner.batcher.enqueue(tasks)).await {
+        let call = async {
+            match <[NewTask; 1]>::try_from(tasks) {
+                Ok([task]) => self.inner.batcher.call(store, task.queue.clone(), task).await,
+                // Several tasks are sent alone, so that the store keeps them together.
+                Err(tasks) => store.enqueue(tasks).await,
+            }
+        };
+        let replies = match timeout(after, call).await {
             Ok(replies) => replies,
             Err(_) => Err(StoreError::timeout("enqueue", store.location().address.clone(), after)),
         };
