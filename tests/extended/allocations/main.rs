@@ -2,15 +2,21 @@
 //! only a change of the code can raise them. Explain a higher count in the commit message.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
+mod workflows;
+
 use std::alloc::System;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use dtq::{App, Client, Worker, WorkerConfig};
 use dtq_tests::{World, eventually, queue};
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, Stats, StatsAlloc};
+use tokio::sync::Mutex;
 
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
+
+/// Each test holds this lock, because the allocations of a parallel test would be counted.
+static ALONE: Mutex<()> = Mutex::const_new(());
 
 static RUNS: AtomicU64 = AtomicU64::new(0);
 
@@ -96,9 +102,9 @@ fn assert_within(what: &str, found: [f64; 3], recorded: [f64; 3]) {
     }
 }
 
-/// One test for both stores, because allocations of a parallel test would be counted.
 #[tokio::test]
 async fn a_task_allocates_little() {
+    let _alone = ALONE.lock().await;
     let redis = World::redis().await;
     let sqlite = World::sqlite().await;
     let [redis, sqlite] = [&redis, &sqlite].map(|world| Client::with_store(world.store()));

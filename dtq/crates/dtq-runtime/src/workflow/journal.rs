@@ -276,7 +276,7 @@ pub(super) struct Reopening {
 }
 
 /// What is stored about the tasks of a step or of a detached call. `part` is a task's index, below `count`.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct CommandTasks {
     /// Equal to the command's number until a requeue runs the step again.
     pub(super) store_number: Number,
@@ -292,6 +292,12 @@ pub(super) struct CommandTasks {
     pub(super) inline: BTreeMap<u32, InlineState>,
     /// Those of them whose latest attempt has not ended.
     pub(super) running_inline: BTreeSet<u32>,
+    /// Those of them that wait for another attempt, by its due time.
+    pub(super) retrying_inline: BTreeSet<(Timestamp, u32)>,
+    /// The parts below this one have started inline, or have ended.
+    first_unstarted: u32,
+    /// No part has started inline more often than this.
+    pub(super) most_starts: u32,
     /// Where the history has the latest end.
     pub(super) last_end_position: Position,
     pub(super) last_end_at: Timestamp,
@@ -371,7 +377,37 @@ impl CommandTasks {
 
     /// Returns true if the store has unfinished tasks of this step.
     pub(super) fn is_in_store(&self) -> bool {
-        self.ends.range(..self.enqueued).count() < self.enqueued as usize
+        let enqueued = self.enqueued as usize;
+        // The first condition usually saves the count.
+        self.ends.len() < enqueued || self.ends.range(..self.enqueued).count() < enqueued
+    }
+
+    /// Returns the parts that are due for an inline attempt at a time, each with its due time. Retries come first.
+    pub(super) fn waiting_inline(&self, at: Timestamp) -> impl Iterator<Item = (Timestamp, u32)> {
+        let unstarted = (self.first_unstarted..self.count).filter(|part| !self.inline.contains_key(part));
+        let retries = self.retrying_inline.range(..=(at, u32::MAX)).copied();
+        // Another version may have enqueued some parts.
+        let is_left = |(_, part): &(Timestamp, u32)| *part >= self.enqueued && !self.ends.contains_key(part);
+        retries.chain(unstarted.map(|part| (Timestamp::default(), part))).filter(is_left)
+    }
+
+    /// Applies an event of a part that runs inline, and returns its end if it is final.
+    fn apply_inline(&mut self, entry: InlineEntry) -> Option<StepEnd> {
+        let (_, part) = entry.step;
+        let attempts = self.inline.entry(part).or_default();
+        self.running_inline.remove(&part);
+        self.retrying_inline.remove(&(attempts.due, part));
+        let end = attempts.apply(entry);
+        self.most_starts = self.most_starts.max(attempts.starts);
+        if attempts.running_since.is_some() {
+            self.running_inline.insert(part);
+        } else if end.is_none() {
+            self.retrying_inline.insert((attempts.due, part));
+        }
+        while self.inline.contains_key(&self.first_unstarted) || self.ends.contains_key(&self.first_unstarted) {
+            self.first_unstarted += 1;
+        }
+        end
     }
 
     pub(super) fn is_running_step(&self) -> bool {
@@ -404,6 +440,8 @@ impl CommandTasks {
         }
         self.inline.clear();
         self.running_inline.clear();
+        self.retrying_inline.clear();
+        self.first_unstarted = 0;
         self.store_number = number;
         self.enqueued = 0;
     }
@@ -621,18 +659,9 @@ impl Journal {
         if self.yielded_for.is_some() {
             return;
         }
-        let ((store_number, part), at) = (entry.step, Timestamp::from_millis(entry.at));
-        let Some(tasks) = self.command_of(store_number).and_then(|command| self.tasks.get_mut(&command)) else {
-            return;
-        };
-        let attempts = tasks.inline.entry(part).or_default();
-        let end = attempts.apply(entry);
-        if attempts.running_since.is_some() {
-            tasks.running_inline.insert(part);
-        } else {
-            tasks.running_inline.remove(&part);
-        }
-        if let Some(end) = end {
+        let at = Timestamp::from_millis(entry.at);
+        let tasks = self.command_of(entry.step.0).and_then(|command| self.tasks.get_mut(&command));
+        if let Some(end) = tasks.and_then(|tasks| tasks.apply_inline(entry)) {
             self.apply_step_end(self.cursor.position, at, end);
         }
     }
@@ -673,8 +702,10 @@ impl Journal {
             HistoryEntry::OnFailure { name, task } => self.failure_tasks.push(FailureTask { at, name, id: task }),
             HistoryEntry::DropSignals => self.drop_request = Some(position),
             HistoryEntry::RunNow => {
-                for attempts in self.tasks.values_mut().flat_map(|tasks| tasks.inline.values_mut()) {
-                    attempts.due = attempts.due.min(at);
+                for tasks in self.tasks.values_mut() {
+                    tasks.inline.values_mut().for_each(|attempts| attempts.due = attempts.due.min(at));
+                    tasks.retrying_inline =
+                        tasks.retrying_inline.iter().map(|&(due, part)| (due.min(at), part)).collect();
                 }
             }
             HistoryEntry::Worker(_) => {}
@@ -818,22 +849,8 @@ impl Journal {
     fn add_tasks(&mut self, &Recorded { number, ref command, .. }: &Recorded, is_forward_step: bool) {
         self.next_number = self.next_number.max(number.saturating_add(1));
         let Some(invocation) = command.invocation() else { return };
-        let tasks = CommandTasks {
-            store_number: number,
-            is_forward_step,
-            count: invocation.count(),
-            enqueued: 0,
-            ends: BTreeMap::new(),
-            task: invocation.task.clone(),
-            inline: BTreeMap::new(),
-            running_inline: BTreeSet::new(),
-            last_end_position: 0,
-            last_end_at: Timestamp::default(),
-            previous: HashMap::new(),
-            started_before: BTreeSet::new(),
-            doubted_before: BTreeMap::new(),
-            failed_at: None,
-        };
+        let (count, task) = (invocation.count(), invocation.task.clone());
+        let tasks = CommandTasks { store_number: number, is_forward_step, count, task, ..CommandTasks::default() };
         self.tasks.insert(number, tasks);
     }
 

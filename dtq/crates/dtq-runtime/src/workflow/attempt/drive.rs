@@ -111,11 +111,11 @@ impl Attempt<'_> {
         let is_cancelled = self.ctx.is_cancelled();
         let expects_entries = execution.awaits_store();
         // A step that is due but has not started is waiting for a slot.
-        let (overdue, retries): (Vec<_>, _) =
-            execution.waiting_inline().map(|(.., due)| due).partition(|due| *due <= journal.now);
-        let polls = expects_entries || is_cancelled || !overdue.is_empty() || self.runtime.is_check();
+        let needs_slot = execution.waiting_inline(journal.now).next().is_some();
+        let polls = expects_entries || is_cancelled || needs_slot || self.runtime.is_check();
 
-        let times = retries.into_iter().chain(timer).chain(journal.deadline(self.ctx.policy().timeout));
+        let times = [execution.next_inline_retry(), timer, journal.deadline(self.ctx.policy().timeout)];
+        let times = times.into_iter().flatten();
         let pauses = times.map(|time| time.since(journal.estimate_now())).chain(polls.then_some(POLL_INTERVAL));
         // A time that has passed only by the estimate must not cause a busy loop.
         let least = if journal.is_stale { Duration::ZERO } else { MIN_PAUSE };
@@ -177,7 +177,8 @@ impl Attempt<'_> {
     ) -> Suspension {
         let journal @ &Journal { now, wakes, writes, .. } = &execution.journal;
         let timer = timer.into_iter().chain(self.next_offer(journal)).min();
-        let step_due = execution.waiting_inline().map(|(.., due)| due.max(journal.read_time())).min();
+        let due_now = execution.waiting_inline(now).next().map(|_| journal.read_time());
+        let step_due = due_now.or_else(|| execution.next_inline_retry());
         let (kind, time) = if !runs_inline || step_due.is_none_or(|due| due > now) {
             (self.inline.backoff(execution), timer.into_iter().chain(step_due).min())
         } else if self.inline.awaits_other_suspect {

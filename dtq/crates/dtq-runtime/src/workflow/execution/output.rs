@@ -71,20 +71,29 @@ impl Execution {
         self.journal.apply_inline(entry);
     }
 
-    /// Returns the tasks of inline steps that are waiting for an attempt, each with the time at which it is due.
-    pub(in crate::workflow) fn waiting_inline(&self) -> impl Iterator<Item = (Key, &NewTask, Timestamp)> {
-        let steps = self.pending.iter().filter(|(_, pending)| pending.is_inline && self.may_start(pending.kind));
-        let steps = steps.filter_map(|(command, pending)| Some((self.journal.tasks.get(command)?, pending)));
-        steps.flat_map(|(stored, pending)| {
-            // An earlier version may have enqueued some parts.
-            let parts = (0..).zip(&pending.tasks).skip(stored.enqueued as usize);
-            let waiting =
-                parts.filter(|(part, _)| !stored.ends.contains_key(part) && !stored.running_inline.contains(part));
-            waiting.map(|(part, task)| {
-                let due = stored.inline.get(&part).map(|attempts| attempts.due).unwrap_or_default();
-                ((stored.store_number, part), task, due)
-            })
+    /// Returns the inline steps that may start attempts, each with its tasks.
+    fn inline_steps(&self) -> impl Iterator<Item = (&CommandTasks, &[NewTask])> {
+        let (may_start, stored) = (self.may_start(StepKind::Run), &self.journal.tasks);
+        let steps = self.pending.iter().filter(move |(_, pending)| pending.is_inline && may_start);
+        steps.filter_map(|(command, pending)| Some((stored.get(command)?, &pending.tasks[..])))
+    }
+
+    /// Returns the tasks of inline steps whose next attempt is due by a time, each with its due time. A step can have
+    /// very many, so code that runs after each of them must take only the first few.
+    pub(in crate::workflow) fn waiting_inline(
+        &self,
+        at: Timestamp,
+    ) -> impl Iterator<Item = (Key, &NewTask, Timestamp)> {
+        self.inline_steps().flat_map(move |(stored, tasks)| {
+            let parts = stored.waiting_inline(at);
+            parts.filter_map(|(due, part)| Some(((stored.store_number, part), tasks.get(part as usize)?, due)))
         })
+    }
+
+    /// Returns the next time at which the backoff of an inline step ends.
+    pub(in crate::workflow) fn next_inline_retry(&self) -> Option<Timestamp> {
+        let later = (self.journal.now, u32::MAX)..;
+        self.inline_steps().filter_map(|(stored, _)| Some(stored.retrying_inline.range(later.clone()).next()?.0)).min()
     }
 
     /// Returns the new lines for the log of the task.

@@ -131,14 +131,15 @@ impl InlineSteps {
         let mut calls = Vec::new();
         let mut events = Vec::new();
         self.awaits_other_suspect = false;
-        let due = Vec::from_iter(execution.waiting_inline().filter(|&(.., due)| due <= now));
         let is_endless = |key| execution.journal.inline_state(key).is_some_and(|earlier| earlier.starts >= MAX_STARTS);
-        if let Some((_, NewTask { task, .. }, _)) = due.iter().find(|&&(key, ..)| is_endless(key)) {
+        if execution.journal.tasks.values().any(|tasks| tasks.most_starts >= MAX_STARTS)
+            && let Some((_, NewTask { task, .. }, _)) = execution.waiting_inline(now).find(|&(key, ..)| is_endless(key))
+        {
             return Err(Stop::Blocked(format!(
                 "its inline step `{task}` has run {MAX_STARTS} times, which is the limit: remove the `inline` option"
             )));
         }
-        for (key, task, _) in due {
+        for (key, task, _) in execution.waiting_inline(now) {
             let earlier = execution.journal.inline_state(key);
             let starts = earlier.map_or(0, |earlier| earlier.starts) + 1;
             let attempt = Arc::new(self.attempt(&execution.journal, key, task.task.clone()));
@@ -260,7 +261,8 @@ impl InlineSteps {
 
     /// Returns how the workflow is suspended if no step is due.
     pub(super) fn backoff(&self, execution: &Execution) -> SuspensionKind {
-        let failing = execution.waiting_inline().filter_map(|(key, NewTask { task, .. }, _)| {
+        let waiting = execution.waiting_inline(Timestamp::from_millis(i64::MAX));
+        let failing = waiting.filter_map(|(key, NewTask { task, .. }, _)| {
             Some((task, execution.journal.inline_state(key).filter(|state| state.is_failing)?.failures.last()?))
         });
         let Some((task, last)) = failing.max_by_key(|(_, last)| last.ended_at) else { return SuspensionKind::Idle };
