@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dtq::store::{Claim, ClaimKind, DeclaredLimits, Settlement, Transition, WaitRequest};
+use dtq::store::{AdvanceRequest, Claim, ClaimKind, DeclaredLimits, Settlement, Transition, WaitRequest};
 use dtq::types::limits::GroupLimits;
 use dtq::types::{Delivery, NewTask};
+use dtq_tests::workflow_requests::{first_advance, json};
 use dtq_tests::{DEFAULT, RedisServer, TaskBuilder, World, claim_request, failure, queue, task};
 
 /// The number of tasks of one step.
@@ -180,4 +181,16 @@ async fn a_claim_that_finds_nothing() {
     let (claimed, counts) = counted(&w, w.claim_with(claim_request(BATCH))).await;
     assert!(claimed.deliveries.is_empty());
     assert!(counts.called <= 5, "{counts:?}");
+}
+
+#[tokio::test]
+async fn a_workflow_ends_and_is_pruned_without_a_read_of_its_history() {
+    let w = settled_in().await;
+    let workflow = w.running(task("workflow")).await;
+    let entry = json(&format!("{:?}", "x".repeat(100_000)));
+    assert!(w.store().advance(AdvanceRequest { entry, ..first_advance(&workflow.lease, Vec::new()) }).await.unwrap());
+    let settle = settled(&w, vec![workflow], Transition::Succeeded { result: None }).await;
+    let (pruned, prune) = counted(&w, w.client().queue(DEFAULT).prune(0, "")).await;
+    assert_eq!(pruned.unwrap().freed_bytes / 10_000, 10);
+    assert!(!settle.each.contains_key("lrange") && prune.each.contains_key("unlink"), "{settle:?} {prune:?}");
 }

@@ -22,23 +22,18 @@ local function keys_of(q, id) return q.root .. 'reports:' .. id, q.root .. 'log:
 -- Returns the number at the start of a chunk or of the `log` field, or 0.
 local function position_of(text) return tonumber(string.match(text or '', '^%d+')) or 0 end
 
-local function list_size(key)
-  local bytes = 0
-  -- A key that another program has overwritten must not keep its task from finishing.
-  for _, item in ipairs(redis.pcall('LRANGE', key, 0, -1)) do bytes = bytes + #item end
-  return bytes
-end
-
--- Returns the approximate size of a task's progress, checkpoint, log and history.
+-- Returns the approximate size of a task's progress, checkpoint, log and history, without reading the last two. A key
+-- that another program has overwritten must not keep its task from finishing.
 function reports.size(q, task)
   if not task.record.flags then return 0 end
-  local key, log = keys_of(q, task.id)
+  local key = keys_of(q, task.id)
   local bytes = 0
   if flags.has(task, flags.REPORTS) then
-    bytes = redis.call('HSTRLEN', key, 'progress') + redis.call('HSTRLEN', key, 'checkpoint') + list_size(log)
+    bytes = redis.call('HSTRLEN', key, 'progress') + redis.call('HSTRLEN', key, 'checkpoint')
+      + math.min(position_of(redis.call('HGET', key, 'log')), KEPT_BYTES)
   end
-  if flags.has(task, flags.WORKFLOW_KEYS) then bytes = bytes + list_size(q.root .. 'history:' .. task.id) end
-  return bytes
+  local history = flags.has(task, flags.WORKFLOW_KEYS) and redis.pcall('HGET', q.root .. 'flow:' .. task.id, 'bytes')
+  return bytes + (tonumber(history) or 0)
 end
 
 -- Appends the chunk of a report to the log, unless an earlier copy of this call has done so.
@@ -151,7 +146,7 @@ end
 -- Called when a task finishes. `retention`: for how many ms its record is kept.
 function reports.finish(q, task, retention)
   if retention == 0 then
-    each(q, task, 'DEL')
+    each(q, task, 'UNLINK')
   else
     each(q, task, 'PEXPIRE', queue.digits(retention))
   end
@@ -169,9 +164,9 @@ function reports.drop_checkpoint(q, task)
   flags.clear(task, flags.CHECKPOINT)
 end
 
--- Called when a finished task is deleted or pruned.
+-- Called when a finished task is deleted or pruned. With UNLINK, another thread of the server frees a long history.
 function reports.delete(q, task)
-  each(q, task, 'DEL')
+  each(q, task, 'UNLINK')
 end
 
 return reports

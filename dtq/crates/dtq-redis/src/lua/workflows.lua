@@ -7,6 +7,7 @@
 --                     handled                  how many signals were read
 --                     last_write               a digest of the latest write
 --                     generation               how often the history was replaced
+--                     bytes                    the size of the history, without what programs before format 3 wrote
 --                     open:<number>            for a step with many tasks: how many are unfinished
 --                     orphans                  see transfers.lua
 --                     unreadable               1 if the workflow has signals that a worker could not read
@@ -84,19 +85,23 @@ function workflows.resume(q, task)
   end
 end
 
+-- Adds an entry that begins with its time to a history.
+function workflows.push(q, id, text)
+  local counters, history = workflows.keys(q, id)
+  redis.call('RPUSH', history, text)
+  redis.call('HINCRBY', counters, 'bytes', queue.integer(#text))
+end
+
 -- Adds an entry to a history, without resuming the workflow.
 function workflows.append(q, id, entry)
-  local _, history = workflows.keys(q, id)
-  redis.call('RPUSH', history, q.now .. ' ' .. entry)
+  workflows.push(q, id, q.now .. ' ' .. entry)
 end
 
 -- Adds an entry to a history, and resumes the workflow if it is suspended. If it is running, `suspend` in attempt.lua
 -- notices the changed `wakes`.
 function workflows.append_and_wake(q, id, entry)
-  local counters, history = workflows.keys(q, id)
-  redis.call('RPUSH', history, q.now .. ' ' .. entry)
-
-  redis.call('HINCRBY', counters, 'wakes', 1)
+  workflows.append(q, id, entry)
+  redis.call('HINCRBY', workflows.counters_key(q, id), 'wakes', 1)
   local task = { id = id, record = {} }
   tasks.attach(task, tasks.text(q, id))
   if task.record.suspended then
@@ -135,12 +140,6 @@ end
 function workflows.protection(q, task)
   if workflows.has_committed(q, task) then return 'too_late' end
   if workflows.is_protected(task) or task.options.inherits_protection then return 'protected' end
-end
-
--- Adds an entry with this time to the beginning of a history.
-function workflows.prepend(q, id, entry, at)
-  local _, history = workflows.keys(q, id)
-  redis.call('LPUSH', history, at .. ' ' .. entry)
 end
 
 -- Returns whether a workflow has unfinished steps.

@@ -72,10 +72,12 @@ impl QueueTxn<'_> {
         if !head.flags.has_reports() && !head.flags.is_workflow() {
             return Ok(0);
         }
-        let sql = "SELECT coalesce(sum(length(CAST(content AS BLOB)) + 30), 0) FROM (
-                       SELECT content FROM log WHERE task = ?1 UNION ALL SELECT entry FROM history WHERE task = ?1
-                       UNION ALL SELECT message FROM reports WHERE task = ?1
-                       UNION ALL SELECT checkpoint FROM reports WHERE task = ?1)";
+        // `octet_length` of a column does not read its content.
+        let sql = "SELECT coalesce(sum(bytes + 30), 0) FROM (
+                       SELECT octet_length(content) AS bytes FROM log WHERE task = ?1
+                       UNION ALL SELECT octet_length(entry) FROM history WHERE task = ?1
+                       UNION ALL SELECT octet_length(message) FROM reports WHERE task = ?1
+                       UNION ALL SELECT octet_length(checkpoint) FROM reports WHERE task = ?1)";
         self.conn.query_one(sql, [head.seq], |row| row.get(0))
     }
 

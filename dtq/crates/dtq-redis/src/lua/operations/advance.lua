@@ -49,11 +49,13 @@ end
 local function replace(q, task, request, attachments)
   local counters, history = workflows.keys(q, task.id)
   local new = request.replacement
-  redis.call('LTRIM', history, request.cursor.position, -1)
-  for i = #new.kept, 1, -1 do workflows.prepend(q, task.id, attachments[new.kept[i].entry], new.kept[i].time) end
-  workflows.prepend(q, task.id, attachments[request.entry], q.now)
+  local later = redis.call('LRANGE', history, request.cursor.position, -1)
+  redis.call('UNLINK', history) -- Unlike LTRIM, this leaves the freeing to another thread.
+  redis.call('HDEL', counters, 'committed', 'bytes')
   redis.call('HINCRBY', counters, 'generation', 1)
-  redis.call('HDEL', counters, 'committed')
+  workflows.append(q, task.id, attachments[request.entry])
+  for _, kept in ipairs(new.kept) do workflows.push(q, task.id, kept.time .. ' ' .. attachments[kept.entry]) end
+  for _, text in ipairs(later) do workflows.push(q, task.id, text) end
   if not new.payload then return end
 
   task.record.payload_hash = new.payload_hash
