@@ -6,6 +6,7 @@ mod deadlines;
 mod deployments;
 mod determinism;
 mod inline;
+mod long_histories;
 mod outages;
 mod requeue;
 mod resumptions;

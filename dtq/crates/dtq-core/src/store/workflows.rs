@@ -29,7 +29,19 @@ pub const MAX_STEPS_PER_TASK: u64 = 1000;
 pub trait WorkflowStore: Send + Sync {
     /// Returns the entries of a workflow's history that follow a cursor. Returns all entries if the history no longer
     /// contains the cursor, because it was replaced or a failover lost writes. The history of an unknown task is empty.
-    async fn history(&self, workflow: &TaskId, after: &HistoryCursor) -> Result<History>;
+    async fn history(&self, workflow: &TaskId, after: &HistoryCursor) -> Result<History> {
+        let (mut history, mut has_more) = self.history_page(workflow, after).await?;
+        while has_more {
+            let page;
+            (page, has_more) = self.history_page(workflow, &history.end).await?;
+            history.extend(page);
+        }
+        Ok(history)
+    }
+
+    /// Like [`history`](Self::history), but stops after a few megabytes at most, unless one entry is larger. Also
+    /// returns true if more entries may follow.
+    async fn history_page(&self, workflow: &TaskId, after: &HistoryCursor) -> Result<(History, bool)>;
 
     /// Adds a signal to the history of an unfinished workflow or a dead letter. Resumes the workflow if it is waiting.
     async fn signal(&self, signal: SignalRequest) -> Result<SignalOutcome>;
@@ -147,6 +159,15 @@ impl History {
     /// Returns the position of the first of [`History::entries`].
     pub fn start(&self) -> usize {
         self.end.position.saturating_sub(self.entries.len())
+    }
+
+    /// Adds the next page. That begins at zero if the history was replaced meanwhile.
+    pub fn extend(&mut self, mut page: Self) {
+        if page.start() > 0 {
+            self.entries.append(&mut page.entries);
+            page.entries = std::mem::take(&mut self.entries);
+        }
+        *self = page;
     }
 }
 

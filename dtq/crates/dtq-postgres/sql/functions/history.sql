@@ -36,19 +36,25 @@ END $$;
 CREATE FUNCTION has_cursor(_workflow bigint, _cursor jsonb) RETURNS boolean STABLE
 RETURN _cursor -> 'position' = '0' OR cursor_at(_workflow, (_cursor -> 'position')::bigint) = _cursor;
 
--- Returns the entries after a cursor, or all if the cursor is outdated. It is STABLE, so all its statements have one
--- snapshot.
+-- Returns a page of the entries after a cursor, or the first page if the cursor is outdated. It is STABLE, so all its
+-- statements have one snapshot.
 CREATE FUNCTION read_history(_request jsonb, _now timestamptz, OUT _reply reply) LANGUAGE plpgsql STABLE AS $$
 DECLARE
+    _max_entries constant int := 4096;
+    _max_bytes constant int := 2 << 20;
     _own workflows := workflow_of((SELECT id FROM find_task(resolve_id(_request ->> 'workflow'), _now)));
     _known bigint := CASE WHEN has_cursor(_own.task, _request -> 'after') THEN _request #> '{after,position}'
                           ELSE '0' END;
 BEGIN
-    SELECT json_build_object('now', to_millis(_now), 'end', cursor_at(_own.task, _known + count(*)),
+    SELECT json_build_object('now', to_millis(_now), 'end', cursor_at(_own.task, coalesce(max(position), _known)),
                              'writes', coalesce(_own.writes, 0), 'wakes', coalesce(_own.wakes, 0),
-                             'signals', coalesce(_own.signals, 0)),
+                             'signals', coalesce(_own.signals, 0),
+                             'has_more', count(*) = _max_entries OR max(bytes) >= _max_bytes),
            array_agg(convert_to(to_millis(at) || ' ' || entry, 'UTF8'))
-    INTO _reply FROM (SELECT * FROM history WHERE task = _own.task AND position > _known ORDER BY position) AS entries;
+    INTO _reply FROM (SELECT *, sum(octet_length(entry)) OVER (ORDER BY position ROWS UNBOUNDED PRECEDING) AS bytes
+                      FROM history WHERE task = _own.task AND position > _known
+                      ORDER BY position LIMIT _max_entries) AS entries
+    WHERE bytes - octet_length(entry) < _max_bytes;
 END $$;
 
 -- Returns a `ShortHistory`, or NULL if the history has many entries or a long one.

@@ -140,14 +140,19 @@ impl Steps {
     async fn read(&mut self, store: &dyn Store, workflow: &TaskId) -> Result<Vec<StepRef>, StoreError> {
         // A step that ends between these two reads is in both replies.
         let unfinished = HashSet::from_iter(store.unfinished_steps(workflow).await?);
-        let history = store.history(workflow, &self.ended).await?;
         let mut all = unfinished.clone();
-        for (_, entry) in history.entries {
-            // A step that was refused names the task that owns its key.
-            if let HistoryEntry::Step(StepEnd { number, task: Some(id), shared, stage, .. }) = entry
-                && !(shared && stage == Some(FailureStage::NeverStarted))
-            {
-                all.insert((number, id));
+        let (mut ended, mut has_more) = (self.ended.clone(), true);
+        while has_more {
+            let page;
+            (page, has_more) = store.history_page(workflow, &ended).await?;
+            ended = page.end;
+            for (_, entry) in page.entries {
+                // A step that was refused names the task that owns its key.
+                if let HistoryEntry::Step(StepEnd { number, task: Some(id), shared, stage, .. }) = entry
+                    && !(shared && stage == Some(FailureStage::NeverStarted))
+                {
+                    all.insert((number, id));
+                }
             }
         }
 
@@ -160,7 +165,7 @@ impl Steps {
             }
             steps.extend(named.clone().map(|(_, task)| build!(StepRef { id: id.clone(), task })));
         }
-        *self = Self { ended: history.end, unfinished };
+        *self = Self { ended, unfinished };
         Ok(steps)
     }
 }

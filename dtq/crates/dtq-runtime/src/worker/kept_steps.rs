@@ -63,5 +63,6 @@ async fn first_needed_step(store: &dyn Store, id: &TaskId) -> Result<Option<u32>
     if store.get(id).await?.is_none_or(|workflow| workflow.status == Status::Succeeded) {
         return Ok(None);
     }
-    Ok(Some(workflow::first_number(&store.history(id, &HistoryCursor::default()).await?)))
+    let (first_page, _) = store.history_page(id, &HistoryCursor::default()).await?;
+    Ok(Some(workflow::first_number(&first_page)))
 }

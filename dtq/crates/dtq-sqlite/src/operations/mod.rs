@@ -213,7 +213,7 @@ impl SearchStore for SqliteStore {
 
 #[async_trait]
 impl WorkflowStore for SqliteStore {
-    async fn history(&self, workflow: &TaskId, after: &HistoryCursor) -> Result<History> {
+    async fn history_page(&self, workflow: &TaskId, after: &HistoryCursor) -> Result<(History, bool)> {
         let workflow = workflow.clone();
         let after = after.clone();
         self.read("history", move |view| workflows::history(view, &workflow, &after)).await

@@ -9,6 +9,7 @@
 //! - The [`HistoryCursor`] reveals that the history was replaced, for example by a continue-as-new. It contains the
 //!   random *nonce* of the last entry that the worker has read.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use dtq_core::store::{
@@ -69,25 +70,26 @@ fn cursor_at(conn: &Connection, workflow: i64, position: usize) -> JobResult<His
     Ok(conn.query_optional(sql, params![workflow, sql_int(position)], read)?.unwrap_or_default())
 }
 
-/// Returns the entries of a history that follow a cursor, or all entries if the cursor belongs to a replaced history.
-pub(super) fn history(view: &View<'_>, workflow: &TaskId, after: &HistoryCursor) -> JobResult<History> {
+/// Returns a page of a history, and whether more entries follow. It begins after a cursor, or at the beginning if the
+/// cursor belongs to a replaced history.
+pub(super) fn history(view: &View<'_>, workflow: &TaskId, after: &HistoryCursor) -> JobResult<(History, bool)> {
     let conn = view.conn;
     let seq = LocalId::of(workflow).seq;
     let is_cursor_valid = cursor_at(conn, seq, after.position)? == *after;
     let start = if is_cursor_valid { after.position } else { 0 };
-    let end = cursor_at(conn, seq, usize::MAX)?;
-    let entries = entries_from(conn, seq, start)?;
+    let sql = "SELECT n, octet_length(entry) FROM history WHERE task = ?1 AND n >= ?2 ORDER BY n LIMIT 4096";
+    let last = conn.query_batch(sql, params![seq, sql_int(start)])?.pop();
+    let end = cursor_at(conn, seq, last.and_then(|n| usize::try_from(n).ok()).map_or(start, |n| n + 1))?;
+    let entries = entries_in(conn, seq, start..end.position)?;
+    let has_more = !entries.is_empty() && end != cursor_at(conn, seq, usize::MAX)?;
     let Counters { writes, wakes, signals, .. } = Counters::read(conn, seq)?;
-    Ok(History { entries, end, now: view.now, writes, wakes, signals })
+    Ok((History { entries, end, now: view.now, writes, wakes, signals }, has_more))
 }
 
-fn entries_from(conn: &Connection, workflow: i64, start: usize) -> JobResult<Vec<(Timestamp, HistoryEntry)>> {
+fn entries_in(conn: &Connection, workflow: i64, range: Range<usize>) -> JobResult<Vec<(Timestamp, HistoryEntry)>> {
     let read = |row: &Row<'_>| Ok((Timestamp::from_millis(row.get(0)?), HistoryEntry::read(&row.get::<String>(1)?)));
-    conn.query_all(
-        "SELECT at, entry FROM history WHERE task = ?1 AND n >= ?2 ORDER BY n",
-        params![workflow, sql_int(start)],
-        read,
-    )
+    let sql = "SELECT at, entry FROM history WHERE task = ?1 AND n >= ?2 AND n < ?3 ORDER BY n";
+    conn.query_all(sql, params![workflow, sql_int(range.start), sql_int(range.end)], read)
 }
 
 /// Returns what a suspended workflow, or a task in an ordered group, waits for.
@@ -231,7 +233,7 @@ impl QueueTxn<'_> {
     /// Replaces the first `count` entries of a history, which the worker has read, with `first` and the entries of
     /// `new`. Entries that have arrived since then follow. All get new nonces, which invalidates earlier cursors.
     fn replace_history(&self, workflow: i64, count: usize, first: &HistoryEntry, new: &Replacement) -> JobResult<()> {
-        let later = entries_from(self.conn, workflow, count)?;
+        let later = entries_in(self.conn, workflow, count..usize::MAX)?;
         self.conn.execute("DELETE FROM history WHERE task = ?1", [workflow])?;
         self.append(workflow, first)?;
         for (at, entry) in new.kept.iter().chain(&later) {

@@ -13,22 +13,10 @@ use crate::types::{QueueName, TaskId, Timestamp};
 
 #[async_trait]
 impl<T: Transport> WorkflowStore for T {
-    async fn history(&self, workflow: &TaskId, after: &HistoryCursor) -> Result<History> {
-        let mut history = History { end: after.clone(), ..History::default() };
-        loop {
-            let fields = json!({ "workflow": workflow, "after": history.end });
-            let reply = self.send(Request::in_queue("history", workflow.queue()).with(fields)).await?;
-            let mut page = read_page(workflow, &reply)?;
-            // The page begins at zero if the history was replaced meanwhile.
-            if page.start() > 0 {
-                history.entries.append(&mut page.entries);
-                page.entries = history.entries;
-            }
-            history = page;
-            if !reply.fields().flag("has_more") {
-                return Ok(history);
-            }
-        }
+    async fn history_page(&self, workflow: &TaskId, after: &HistoryCursor) -> Result<(History, bool)> {
+        let fields = json!({ "workflow": workflow, "after": after });
+        let reply = self.send(Request::in_queue("history", workflow.queue()).with(fields)).await?;
+        Ok((read_page(workflow, &reply)?, reply.fields().flag("has_more")))
     }
 
     async fn signal(&self, SignalRequest { workflow, id, name, value }: SignalRequest) -> Result<SignalOutcome> {
