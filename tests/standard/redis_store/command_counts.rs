@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dtq::store::{AdvanceRequest, Claim, ClaimKind, DeclaredLimits, Settlement, Transition, WaitRequest};
 use dtq::types::limits::GroupLimits;
-use dtq::types::{Delivery, NewTask};
+use dtq::types::{Delivery, NewTask, Status};
 use dtq_tests::workflow_requests::{first_advance, json};
 use dtq_tests::{DEFAULT, RedisServer, TaskBuilder, World, claim_request, failure, queue, task};
 
@@ -181,6 +181,16 @@ async fn a_claim_that_finds_nothing() {
     let (claimed, counts) = counted(&w, w.claim_with(claim_request(BATCH))).await;
     assert!(claimed.deliveries.is_empty());
     assert!(counts.called <= 5, "{counts:?}");
+}
+
+#[tokio::test]
+async fn a_listing_without_matches_needs_no_command_for_each_queued_task() {
+    let w = settled_in().await;
+    w.enqueue_new(batch(4 * BATCH, || task("counted"))).await;
+    for tasks in [w.tasks().task("other"), w.tasks().group("other")] {
+        let (found, listing) = counted(&w, tasks.status(Status::Queued).list(50)).await;
+        assert!(found.unwrap().is_empty() && listing.sent <= 2 && listing.called <= 25, "{listing:?}");
+    }
 }
 
 #[tokio::test]

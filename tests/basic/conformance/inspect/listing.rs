@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dtq::Client;
@@ -341,11 +342,33 @@ async fn a_page_continues_past_queues_and_tasks_that_do_not_match(w: &World) {
 
 async fn a_long_search_says_that_it_is_incomplete(w: &World) {
     w.enqueue_new(vec![task("other").build(); 25 * MAX_SCAN + 1]).await;
-    let wanted = w.enqueue(task("wanted")).await;
-    let tasks = w.tasks().task("wanted");
+    let wanted = w.enqueue(task("other").payload("\"wanted\"")).await;
+    let tasks = w.tasks().search("wanted");
     let page = tasks.page(None, 10).await.unwrap();
     assert!(page.tasks.is_empty() && page.incomplete, "{page:?}");
     assert_eq!(ids(&all_pages(&tasks, 10).await), [wanted]);
+}
+
+async fn a_rare_name_or_group_is_found_without_examining_other_tasks(w: &World) {
+    // JSON escapes some of these characters, and not every encoder the same ones.
+    let group = "eu/\"é\"";
+    for status in Status::ALL {
+        let name = format!("q-{status}");
+        let mut wanted = Vec::new();
+        for index in 0..5 {
+            let is_wanted = index % 2 == 1;
+            let new = if is_wanted { task("wanted").group(group) } else { task("other") };
+            let id = w.create_as(status, new.queue(&name)).await.id;
+            wanted.extend(is_wanted.then_some(id));
+        }
+        for tasks in [select(w, &name, &[status]).task("wanted"), select(w, &name, &[status]).group(group)] {
+            assert_eq!(tasks.count().await.unwrap(), 2, "{status}");
+            assert_eq!(tasks.progress().scanned.load(Ordering::Relaxed), 2, "{status}");
+            let mut found = in_all_ways(tasks.max_scan(1)).await;
+            found.sort();
+            assert_eq!(found, wanted, "{status}");
+        }
+    }
 }
 
 async fn delayed_tasks_are_paged_past_the_timers_of_rate_limits(w: &World) {
@@ -385,6 +408,7 @@ on_all_stores! {
     running_tasks_are_listed_without_examining_ready_ones,
     a_page_continues_past_queues_and_tasks_that_do_not_match,
     a_long_search_says_that_it_is_incomplete,
+    a_rare_name_or_group_is_found_without_examining_other_tasks,
     delayed_tasks_are_paged_past_the_timers_of_rate_limits,
     a_listing_examines_no_task_with_another_status,
 }

@@ -91,8 +91,7 @@ async fn an_operators_listing_of_a_small_group_examines_only_that_group(w: &Worl
     w.enqueue_many(5, || task("a").group("7")).await;
     let tasks = w.client().tasks().group("7");
     assert_eq!(tasks.count().await.unwrap(), 5);
-    let examined = tasks.progress().scanned.load(std::sync::atomic::Ordering::Relaxed);
-    assert_eq!(examined, if w.is_redis() { 55 } else { 5 });
+    assert_eq!(tasks.progress().scanned.load(std::sync::atomic::Ordering::Relaxed), 5);
 }
 
 on_all_stores! {

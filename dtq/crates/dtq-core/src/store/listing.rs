@@ -20,8 +20,10 @@ pub struct TaskQuery {
     /// The tasks to return.
     pub predicate: TaskPredicate,
     /// A group to which the predicate is limited. If it has fewer than [`MAX_SCAN`] tasks, a store with an index
-    /// examines only those.
+    /// examines only those. A store without one skips other tasks before it decodes them.
     pub group: Option<String>,
+    /// Like [`Self::group`], for a task name.
+    pub name: Option<String>,
     /// True if the predicate is limited to dead letters with an [`ErrorKind::Cleanup`](crate::types::ErrorKind). The
     /// store then examines only those, so that other dead letters cannot hide what a saga owes.
     pub only_unfinished_sagas: bool,
@@ -46,6 +48,7 @@ impl TaskQuery {
             status,
             predicate: Arc::new(|_, _| true),
             group: None,
+            name: None,
             only_unfinished_sagas: false,
             order: ListOrder::OldestFirst,
             after: None,

@@ -149,6 +149,8 @@ async fn scan(store: &(impl SearchStore + ?Sized), queue: &QueueName, search: &T
     for status in SCAN_ORDER.into_iter().filter(|&status| search.includes(status)) {
         let search = search.clone();
         let mut query = TaskQuery::new(queue.clone(), status, MAX_SCAN);
+        query.group.clone_from(&search.group);
+        query.name = search.names.first().filter(|_| search.names.len() == 1).cloned();
         query.predicate = Arc::new(move |task, _| search.matches(task));
         loop {
             let page = store.list(query.clone()).await?;

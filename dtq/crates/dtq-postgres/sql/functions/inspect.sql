@@ -109,7 +109,7 @@ END $$;
 
 -- Returns the ids and the positions of a page. The order and its direction vary, so the statement is put together here.
 -- Its parameters: $1 the queue, $2 the status, $3 now, $4 the cursor, $5 the limit, $6 `min_time`, $7 the tasks of the
--- group, $8 the least `delete_at` of a dead letter that does not expire.
+-- group or the name, $8 the least `delete_at` of a dead letter that does not expire.
 CREATE FUNCTION page_of(_queue queues, _request jsonb, _after tasks, _now timestamptz)
 RETURNS TABLE (_id bigint, _position text) LANGUAGE plpgsql STABLE SET timezone = 'UTC' AS $$
 DECLARE
@@ -133,11 +133,14 @@ DECLARE
     _range text := CASE WHEN _request ? 'after' THEN
         format('AND (%I, %I) %s (($4).%1$I %%s, ($4).%2$I)',
                _columns[1], _columns[2], CASE WHEN _is_reversed THEN '<' ELSE '>' END) END;
-    -- A small group is read through its own index, see `TaskQuery::group`.
-    _of_group bigint[] := ARRAY(SELECT id FROM tasks
-                                WHERE nullif(group_name, '') = _request ->> 'group' LIMIT max_scan());
-    _source text := CASE WHEN _request ? 'group' AND cardinality(_of_group) < max_scan()
-                         THEN '(SELECT * FROM tasks WHERE id = ANY ($7) OFFSET 0) AS tasks' ELSE 'tasks' END;
+    -- A small group or a rare name is read through its own index, see `TaskQuery::group`.
+    _few bigint[] := (SELECT ids FROM (
+        SELECT ARRAY(SELECT id FROM tasks WHERE nullif(group_name, '') = _request ->> 'group' LIMIT max_scan())
+        WHERE _request ? 'group'
+        UNION ALL SELECT ARRAY(SELECT id FROM tasks WHERE nullif(name, '') = _request ->> 'name' LIMIT max_scan())
+        WHERE _request ? 'name' OFFSET 0) AS found (ids) WHERE cardinality(ids) < max_scan() LIMIT 1);
+    _source text := CASE WHEN _few IS NULL THEN 'tasks'
+                         ELSE '(SELECT * FROM tasks WHERE id = ANY ($7) OFFSET 0) AS tasks' END;
 BEGIN
     RETURN QUERY EXECUTE format(
         $page$SELECT id, replace(to_jsonb(major) #>> '{}', '+00:00', 'Z') || '_' || minor FROM (%s) AS parts
@@ -148,7 +151,7 @@ BEGIN
                                   format(_range, '+ ' || _offsets[ordinality]), _direction), ' UNION ALL ')
          FROM unnest(_parts) WITH ORDINALITY AS part),
         _direction)
-    USING _queue.id, _status, _now, _after, (_request -> 'limit')::int, _queue.min_time, _of_group,
+    USING _queue.id, _status, _now, _after, (_request -> 'limit')::int, _queue.min_time, _few,
           timestamptz 'epoch' + lasting_offset();
 END $$;
 

@@ -121,6 +121,7 @@ impl SearchStore for PostgresStore {
                 "status": query.status,
                 "newest_first": query.order == ListOrder::NewestFirst,
                 "group": query.group,
+                "name": query.name,
                 "only_unfinished_sagas": query.only_unfinished_sagas,
                 "after": after,
                 "limit": size,

@@ -505,11 +505,16 @@ function tasks.find_dead_entry(q, id)
   until #page < queue.BATCH
 end
 
+-- Returns the record of a finished task as text, or false. Also returns whether it is in a hash.
+function tasks.finished_text(q, id)
+  local hashed = redis.call('HGET', finished_key(q, id), id)
+  return hashed or redis.call('GET', q.root .. 'done:' .. id), hashed ~= false
+end
+
 -- Returns a finished task; nil if the task is unknown or unfinished. If its record is damaged, it counts as a dead
 -- letter if it is in their list, and else as failed.
 function tasks.find_finished(q, id)
-  local hashed = redis.call('HGET', finished_key(q, id), id)
-  local text = hashed or redis.call('GET', q.root .. 'done:' .. id)
+  local text, hashed = tasks.finished_text(q, id)
   if not text then return nil end
   local task, is_damaged = open_finished(q, id, text)
   if not is_damaged then return task end

@@ -8,7 +8,8 @@ use serde_json::json;
 use crate::RedisStore;
 use crate::task_format;
 
-/// The first call reads as many tasks as the page needs, and each further call doubles the total.
+/// The first call reads as many tasks as the page needs, and each further call doubles the total. If none of them has
+/// matched, the next call reads the rest.
 pub(super) async fn list(store: &RedisStore, query: &TaskQuery) -> Result<ListedTasks> {
     if let Some(cursor) = &query.after
         && !is_cursor(query.status, cursor)
@@ -19,11 +20,14 @@ pub(super) async fn list(store: &RedisStore, query: &TaskQuery) -> Result<Listed
     let mut page = ListedTasks { tasks: Vec::new(), next: query.after.clone(), now: Timestamp::default() };
     let mut examined = 0;
     while examined < query.max_scan {
-        let count = query.limit.max(examined).clamp(1, query.max_scan - examined);
+        let wanted = if examined > 0 && page.tasks.is_empty() { usize::MAX } else { query.limit.max(examined) };
+        let count = wanted.clamp(1, query.max_scan - examined);
         let request = Request::in_queue("list", &query.queue).with(json!({
             "status": query.status,
             "after": page.next,
             "count": count,
+            "name": query.name,
+            "group": query.group,
             "only_unfinished_sagas": query.only_unfinished_sagas,
             "newest_first": query.order == ListOrder::NewestFirst,
         }));

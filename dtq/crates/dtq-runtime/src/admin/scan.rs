@@ -205,6 +205,7 @@ impl<'a> Scan<'a> {
             status,
             predicate: self.predicate.clone(),
             group: self.tasks.filter.group.clone(),
+            name: self.tasks.filter.task.clone(),
             only_unfinished_sagas: status == Status::DeadLettered
                 && self.tasks.filter.error_kind == Some(ErrorKind::Cleanup),
             order: if status.is_terminal() { self.finished_order } else { self.tasks.order },

@@ -67,7 +67,7 @@ pub(super) fn list(view: &View<'_>, query: &TaskQuery) -> JobResult<ListedTasks>
         last = Cursor { key: now, seq: i64::MAX };
     }
 
-    let group = small_group(view, query)?;
+    let (source, value) = source(view, query)?;
     // One more than the limit, to find out whether there are more.
     let params = params![
         query.queue.as_str(),
@@ -75,11 +75,10 @@ pub(super) fn list(view: &View<'_>, query: &TaskQuery) -> JobResult<ListedTasks>
         last.key,
         last.seq,
         sql_int(query.max_scan + 1),
-        group,
+        value,
         if is_dead { now } else { i64::MIN },
     ];
-    let rows: Vec<i64> =
-        view.conn.query_all(&statement(query, newest_first, group.is_some()), params, |row| row.get(0))?;
+    let rows: Vec<i64> = view.conn.query_all(&statement(query, newest_first, source), params, |row| row.get(0))?;
 
     let mut page = ListedTasks { tasks: Vec::new(), next: None, now: view.now };
     let mut examined = 0;
@@ -101,13 +100,20 @@ pub(super) fn list(view: &View<'_>, query: &TaskQuery) -> JobResult<ListedTasks>
     Ok(page)
 }
 
-/// Returns the [group](TaskQuery::group) of a query if it is small enough to be read through the index
-/// `tasks_of_group`.
-fn small_group<'a>(view: &View<'_>, query: &'a TaskQuery) -> JobResult<Option<&'a str>> {
-    let Some(group) = &query.group else { return Ok(None) };
-    let sql = "SELECT 1 FROM tasks WHERE grp || '' = ?1 AND grp IS NOT NULL LIMIT 1 OFFSET ?2 - 1";
-    let is_large = view.conn.query_optional(sql, params![group, sql_int(MAX_SCAN)], |_| Ok(()))?.is_some();
-    Ok(if is_large { None } else { Some(group) })
+/// Returns the clauses that select the rows to examine, and their parameter `?6`. A small [group](TaskQuery::group) or
+/// a rare name is read through its own index.
+fn source<'a>(view: &View<'_>, query: &'a TaskQuery) -> JobResult<(&'static str, Option<&'a String>)> {
+    for (source, value) in [
+        ("INDEXED BY tasks_of_group WHERE grp || '' = ?6 AND grp IS NOT NULL", query.group.as_ref()),
+        ("INDEXED BY tasks_of_name WHERE name || '' = ?6", query.name.as_ref()),
+    ] {
+        let sql = || format!("SELECT 1 FROM tasks {source} LIMIT 1 OFFSET {}", MAX_SCAN - 1).replace("?6", "?1");
+        if value.is_some() && view.conn.query_optional(&sql(), [value], |_| Ok(()))?.is_none() {
+            return Ok((source, value));
+        }
+    }
+    let sagas = "NOT INDEXED WHERE seq IN (SELECT task FROM attempts WHERE kind = 'cleanup') AND ?6 IS NULL";
+    Ok((if query.only_unfinished_sagas { sagas } else { "WHERE ?6 IS NULL" }, None))
 }
 
 fn read_task(view: &View<'_>, query: &TaskQuery, seq: i64) -> JobResult<(TaskSummary, Head)> {
@@ -126,16 +132,9 @@ fn read_task(view: &View<'_>, query: &TaskQuery, seq: i64) -> JobResult<(TaskSum
 /// Parked tasks are in another part of the index than other ready tasks, and so are dead letters that do not expire.
 /// The query reads each part only as far as the page needs.
 ///
-/// Parameters: `?1` the queue, `?2` the status, `?3` and `?4` the [`Cursor`], `?5` the limit, `?6` the group, and `?7`
-/// a key up to which all tasks have expired.
-fn statement(query: &TaskQuery, newest_first: bool, has_group: bool) -> String {
-    let source = if has_group {
-        "INDEXED BY tasks_of_group WHERE grp || '' = ?6 AND grp IS NOT NULL"
-    } else if query.only_unfinished_sagas {
-        "NOT INDEXED WHERE seq IN (SELECT task FROM attempts WHERE kind = 'cleanup') AND ?6 IS NULL"
-    } else {
-        "WHERE ?6 IS NULL"
-    };
+/// Parameters: `?1` the queue, `?2` the status, `?3` and `?4` the [`Cursor`], `?5` the limit, `?6` that of the
+/// [`source`], and `?7` a key up to which all tasks have expired.
+fn statement(query: &TaskQuery, newest_first: bool, source: &str) -> String {
     let (sign, order) = if newest_first { ("<", " DESC") } else { (">", "") };
     let part = |place: &str, by: &str| {
         format!(

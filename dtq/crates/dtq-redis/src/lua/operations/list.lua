@@ -1,6 +1,6 @@
 -- list.lua: lists the tasks with a status.
 -- Request  status, after (a position in the last reply), count (of tasks to examine), newest_first,
---          only_unfinished_sagas
+--          only_unfinished_sagas; name and group (tasks that cannot have them are left out)
 -- Reply    now, next (the position to continue from), tasks: each with its id, position and summary (attached, see
 --          ../tasks.lua)
 --
@@ -8,7 +8,7 @@
 --
 -- BY_STATUS, at the end of this file, has a function for each place where tasks are stored. Each returns whether it has
 -- reached the end. They share a `listing`, which has the `status`, the direction `is_newest`, the `budget` of tasks to
--- examine, the position `reached`, the name of the stream of `dead_letters`, and `add(id, summary)`.
+-- examine, the position `reached`, the name of the stream of `dead_letters`, `needles`, and `add(id, summary)`.
 
 local due = require('due')
 local finished = require('finished')
@@ -16,6 +16,26 @@ local protocol = require('protocol')
 local queue = require('queue')
 local ready = require('ready')
 local tasks = require('tasks')
+
+-- Matches a text up to the first character that JSON may escape.
+local PLAIN_START = '^[%w_.:-]*'
+
+-- Returns the texts that each stored form of a matching task contains.
+local function needles_of(request)
+  local needles = { request.name and string.match(request.name, PLAIN_START) }
+  local group = request.group and string.match(request.group, PLAIN_START)
+  needles[#needles + 1] = group and '"' .. group .. (group == request.group and '"' or '')
+  return needles
+end
+
+-- Returns false if the task with this head, record or summary does not match. Decoding it would cost several times as
+-- much as reading it.
+local function may_match(listing, text)
+  for i = 1, #listing.needles do
+    if not string.find(text, listing.needles[i], 1, true) then return false end
+  end
+  return true
+end
 
 -- Calls `visit(id, fields)` for the entries of a stream between two ids. `visit` returns the size of the entry, or nil
 -- to stop. Also stops after too many bytes. Returns whether it reached the end.
@@ -68,7 +88,9 @@ local function each_running(stream, low, high, is_newest, visit)
   return #running < count
 end
 
--- Returns a page of the ready or running entries of a stream after an id. It `is_complete` if there are no others.
+-- Returns a page of the ready or running entries of a stream after an id. It `is_complete` if there are no others. It
+-- skips those that cannot match or were deleted by hand. If the last one is skipped, it is included without its fields,
+-- so that the listing continues after it.
 local function read_stream(q, listing, priority, from)
   local low = '-'
   local high = '+'
@@ -79,14 +101,24 @@ local function read_stream(q, listing, priority, from)
   end
   local each = listing.status == 'running' and each_running or each_entry
   local entries = {}
-  local is_complete = each(ready.key(q, priority), low, high, listing.is_newest, function(id, fields)
-    if #entries > listing.budget then return nil end
+  local function add(id, fields)
     local time, number = string.match(id, '^(%d+)%-(%d+)$')
     entries[#entries + 1] = {
       name = priority .. '-' .. id, fields = fields, time = tonumber(time), number = tonumber(number),
     }
+  end
+  local count, skipped = 0, nil
+  local is_complete = each(ready.key(q, priority), low, high, listing.is_newest, function(id, fields)
+    if count > listing.budget then return nil end
+    count = count + 1
+    skipped = id
+    if fields and may_match(listing, tasks.head_of_entry(fields)) then
+      skipped = nil
+      add(id, fields)
+    end
     return fields and #fields[2] or 0
   end)
+  if skipped then add(skipped) end
   return { entries = entries, at = 1, is_complete = is_complete }
 end
 
@@ -127,7 +159,6 @@ local function list_priority(q, listing, priority, from, exists)
     if listing.budget == 0 then return false end
     listing.budget = listing.budget - 1
     listing.reached = entry.name
-    -- An entry without fields was deleted by hand.
     if entry.fields and (listing.status == 'running' or not ready.owner(q, entry.name)) then
       local task = tasks.load(q, entry.name, entry.fields)
       task.status = listing.status
@@ -198,15 +229,24 @@ local function list_due(q, listing, cursor)
   elseif time then
     at = rank(key, time, member, 'inclusive')
   end
+  local step = listing.is_newest and -1 or 1
+  local page, in_page = {}, 1
   while at >= 0 and at < total do
     if listing.budget == 0 or bytes > ready.BYTES then return false end
-    local found = redis.call('ZRANGE', key, at, at, 'WITHSCORES')
+    if in_page > #page then
+      local first = listing.is_newest and total - 1 - at or at
+      page = redis.call(listing.is_newest and 'ZREVRANGE' or 'ZRANGE', key, first, first + queue.BATCH, 'WITHSCORES')
+      in_page = 1
+    end
+    local id = page[in_page]
     listing.budget = listing.budget - 1
-    listing.reached = found[2] .. ' ' .. found[1]
-    local task = tasks.find_unfinished(q, found[1])
-    if task then bytes = bytes + #task.payload end
+    listing.reached = page[in_page + 1] .. ' ' .. id
+    local text = listing.needles[1] and tasks.text(q, id) or ''
+    local task = may_match(listing, text) and tasks.find_unfinished(q, id)
+    bytes = bytes + #(task and task.payload or text)
     if task and task.status == listing.status then listing.add(task.id, tasks.summary(task)) end
-    at = at + (listing.is_newest and -1 or 1)
+    at = at + step
+    in_page = in_page + 2
   end
   return true
 end
@@ -227,31 +267,30 @@ local function list_dead(q, listing, cursor)
     local is_old = tonumber(string.match(entry, '^%d+')) <= q.now - tasks.DEAD_LETTER_RETENTION
     if is_old and not tasks.is_lasting(q, fields[2]) then return 0 end
     local summary = fields[4] or '' -- Another program may have added the entry.
-    listing.add(fields[2], summary)
+    if may_match(listing, summary) then listing.add(fields[2], summary) end
     return #summary
   end)
 end
 
--- Returns a text by which ids sort in the order of their enqueues. Each 64-bit number is padded to 20 digits.
+-- Returns a text by which ids sort in the order of their enqueues. Each number follows its length as two digits.
 local function sort_key(id)
   local priority, time, number = string.match(id, '^(%d+)%-(%d+)%-(%d+)$')
-  return priority and string.rep('0', 20 - #time) .. time .. string.rep('0', 20 - #number) .. number .. priority
+  return priority and queue.integer(10 + #time) .. time .. queue.integer(10 + #number) .. number .. priority
 end
 
 -- Returns a set of ids as a list in the order of the listing. `last`: the id after which it begins, or nil.
 local function sorted_after(listing, ids, last)
-  local list = {}
-  local order_of = {}
-  if last then order_of[last] = sort_key(last) end
-  local function is_before(one, other)
-    if listing.is_newest then return order_of[one] > order_of[other] end
-    return order_of[one] < order_of[other]
-  end
+  local keys, id_of, list = {}, {}, {}
+  local from = last and sort_key(last)
   for id in pairs(ids) do
-    order_of[id] = sort_key(id)
-    if order_of[id] and (not last or is_before(last, id)) then list[#list + 1] = id end
+    local key = sort_key(id)
+    if key and (not from or key ~= from and (key < from) == listing.is_newest) then
+      keys[#keys + 1] = key
+      id_of[key] = id
+    end
   end
-  table.sort(list, is_before)
+  table.sort(keys) -- A function that compares would take most of the time.
+  for i = 1, #keys do list[i] = id_of[keys[listing.is_newest and #keys + 1 - i or i]] end
   return list
 end
 
@@ -264,8 +303,10 @@ local function list_finished(q, listing, cursor)
     for _, id in ipairs(sorted_after(listing, finished.expiring_at(q, listing.status, expiry), last)) do
       if listing.budget == 0 or bytes > ready.BYTES then return false end
       listing.budget = listing.budget - 1
-      listing.reached = expiry .. ' ' .. id
-      local task = tasks.find_finished(q, id)
+      listing.reached = queue.digits(expiry) .. ' ' .. id
+      local text = listing.needles[1] and tasks.finished_text(q, id) or ''
+      local task = may_match(listing, text) and tasks.find_finished(q, id)
+      if not task then bytes = bytes + #text end
       -- A damaged record has no status or expiry to compare, and no summary.
       if task and (task.defect or task.status == listing.status and finished.expiry(task) == expiry) then
         listing.add(id, task.defect and '' or tasks.summary(task))
@@ -287,7 +328,8 @@ local BY_STATUS = {
 return protocol.operation(function(q, request)
   local found = {}
   local listing = {
-    status = request.status, budget = request.count, is_newest = request.newest_first, reached = request.after,
+    status = request.status, budget = request.count, is_newest = request.newest_first == true,
+    reached = request.after, needles = needles_of(request),
     dead_letters = request.only_unfinished_sagas and 'unfinished_sagas' or 'dead',
   }
   function listing.add(id, summary)
