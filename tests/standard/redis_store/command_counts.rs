@@ -184,6 +184,16 @@ async fn a_claim_that_finds_nothing() {
 }
 
 #[tokio::test]
+async fn a_requeue_rewrites_each_batch_of_finished_tasks_once() {
+    let w = settled_in().await;
+    let ids = w.enqueue_new(batch(BATCH, || task("counted"))).await;
+    w.cancel_backlog().await;
+    let (_, requeue) = counted(&w, async { w.client().requeue(ids[1..].to_vec()).send("").await.unwrap() }).await;
+    assert_eq!([requeue.each["zrangebyscore"], requeue.each["zrem"]], [2, 1], "{requeue:?}");
+    assert_eq!(w.tasks().status(Status::Cancelled).count().await.unwrap(), 1);
+}
+
+#[tokio::test]
 async fn a_listing_without_matches_needs_no_command_for_each_queued_task() {
     let w = settled_in().await;
     w.enqueue_new(batch(4 * BATCH, || task("counted"))).await;

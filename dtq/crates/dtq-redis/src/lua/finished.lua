@@ -67,8 +67,31 @@ end
 local function size_of(batch) return tonumber(string.match(batch, '^%d+')) end
 local function ids_of(batch) return string.gmatch(batch, ' (%S+)') end
 
--- Writes the batches that the call has collected.
+-- Removes tasks from the batches of a set that expire at a time. `sizes`: the size of each task's payload by its id.
+-- Only the size of a whole batch is stored, so these serve as estimates. The rest is subtracted with its last task.
+local function remove_from(q, key, expiry, sizes)
+  for _, batch in ipairs(redis.call('ZRANGEBYSCORE', key, expiry, expiry)) do
+    local bytes = size_of(batch)
+    local others = {}
+    for id in ids_of(batch) do
+      if sizes[id] then bytes = math.max(0, bytes - sizes[id]) else others[#others + 1] = id end
+    end
+    local rest = string.format('%d%s %s', bytes, string.match(batch, '@%d+'), table.concat(others, ' '))
+    if rest ~= batch then
+      redis.call('ZREM', key, batch)
+      if #others > 0 then redis.call('ZADD', key, expiry, rest) else bytes = 0 end
+      redis.call('HINCRBY', q.root .. 'counters', 'retained', string.format('%d', bytes - size_of(batch)))
+    end
+  end
+end
+
+-- Writes the changes that the call has collected. Removals come first, because a requeued task may have finished again.
 local function write(q)
+  for status, by_expiry in pairs(q.removals) do
+    for expiry, sizes in pairs(by_expiry) do
+      for _, key in ipairs(keys_of(q, status)) do remove_from(q, key, queue.digits(expiry), sizes) end
+    end
+  end
   for _, batch in ipairs(q.batches) do
     redis.call('ZADD', batch.key, batch.expiry,
       string.format('%d@%s %s', batch.bytes, q.now_text, table.concat(batch.ids, ' ')))
@@ -76,12 +99,16 @@ local function write(q)
   q.batches = nil
 end
 
+-- Starts to collect the changes of a call, so that it writes each batch only once.
+local function begin_changes(q)
+  q.batches = {}
+  q.removals = {}
+  queue.defer(q, write)
+end
+
 -- Adds tasks to a set at the end of the call. Takes ownership of `ids`.
 local function add(q, key, expiry, ids, bytes)
-  if not q.batches then
-    q.batches = {}
-    queue.defer(q, function() write(q) end)
-  end
+  if not q.batches then begin_changes(q) end
   queue.count(q, 'retained', bytes)
   for i = #q.batches, 1, -1 do
     local batch = q.batches[i]
@@ -121,26 +148,15 @@ local function remove_batch(q, key, batch)
   return bytes
 end
 
--- Removes a task from its batch in a set, if it is there. Only the size of a whole batch is stored, so this subtracts
--- the task's payload as an estimate. The rest is subtracted with the batch's last task.
-local function remove_from(q, key, task)
-  local expiry = finished.expiry(task)
-  for _, batch in ipairs(redis.call('ZRANGEBYSCORE', key, expiry, expiry)) do
-    local first, last = string.find(batch .. ' ', ' ' .. task.id .. ' ', 1, true)
-    if first then
-      local bytes = math.max(0, remove_batch(q, key, batch) - #task.payload)
-      local others = string.match(string.sub(batch, 1, first - 1) .. string.sub(batch, last), '@%d+ .+')
-      if not others then return end
-      redis.call('ZADD', key, expiry, string.format('%d%s', bytes, others))
-      return queue.count(q, 'retained', bytes)
-    end
-  end
-end
-
--- Removes a finished task from the index, before it is requeued or deleted.
+-- Removes a task that is requeued or deleted from the index, at the end of the call.
 function finished.remove(q, task)
   if task.status == 'dead_lettered' then return end
-  for _, key in ipairs(keys_of(q, task.status)) do remove_from(q, key, task) end
+  if not q.batches then begin_changes(q) end
+  local by_expiry = q.removals[task.status] or {}
+  q.removals[task.status] = by_expiry
+  local expiry = finished.expiry(task)
+  by_expiry[expiry] = by_expiry[expiry] or {}
+  by_expiry[expiry][task.id] = #task.payload
 end
 
 -- Removes some batches whose records have expired by themselves. Returns their size in bytes, and whether more are

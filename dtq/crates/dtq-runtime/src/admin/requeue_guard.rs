@@ -33,10 +33,11 @@ pub(super) async fn act(
     request: ActionRequest,
     summaries: &[TaskSummary],
 ) -> Result<Vec<ActionOutcome>, StoreError> {
-    if !matches!(request.action, TaskAction::Requeue { .. }) {
+    let ordinary: HashSet<&TaskId> = summaries.iter().filter(|task| is_ordinary(task)).map(|task| &task.id).collect();
+    let is_requeue = matches!(request.action, TaskAction::Requeue { .. });
+    if !is_requeue || request.targets.iter().all(|target| ordinary.contains(&target.id)) {
         return store.act(request).await;
     }
-    let ordinary: HashSet<&TaskId> = summaries.iter().filter(|task| is_ordinary(task)).map(|task| &task.id).collect();
     let mut decisions = Vec::with_capacity(request.targets.len());
     for targets in request.targets.chunks(CONCURRENT_READS) {
         let checks: Vec<_> =
