@@ -25,7 +25,7 @@ async fn flow_long_history(flow: &Flow) -> Result<(), TaskError> {
     flow.continue_as_new(flow_long_history::enqueue()).await
 }
 
-async fn a_long_history_is_read_in_pages(w: &World) {
+async fn only_the_values_that_are_shown_are_kept(w: &World) {
     let fixture = WorkerFixture::new(w);
     let handle = flow_long_history::enqueue().on(&fixture.client).await.unwrap();
     handle.signal(TEXT, "y".repeat(1000)).await.unwrap();
@@ -38,9 +38,14 @@ async fn a_long_history_is_read_in_pages(w: &World) {
 
     let (page, has_more) = w.store().history_page(handle.id(), &HistoryCursor::default()).await.unwrap();
     assert!(has_more && (page.entries.len() as u64) < page.writes + 2);
-    let history = fixture.client.history(handle.id()).await.unwrap();
-    let sizes = Vec::from_iter(history.events.iter().filter_map(|event| Some(event.value.as_ref()?.len())));
-    assert_eq!(sizes, [[1002, 1003].as_slice(), &[BYTES + 2; STEPS]].concat());
+    let sizes = async |shown: &[usize]| {
+        let history = fixture.client.history_showing(handle.id(), &|_| shown.to_vec()).await.unwrap();
+        assert_eq!(history.events.len(), STEPS + 3);
+        Vec::from_iter(history.events.iter().take(3).map(|event| event.value.as_ref().unwrap().len()))
+    };
+    // These are a signal, a queued step and an inline one.
+    assert!(sizes(&[]).await.iter().all(|&size| size < 20));
+    assert_eq!(sizes(&[0, 1, 2]).await, [1002, 1003, BYTES + 2]);
 
     // A new round counts only its own history towards the size limit for records.
     handle.signal(GO, ()).await.unwrap();
@@ -52,5 +57,5 @@ async fn a_long_history_is_read_in_pages(w: &World) {
 }
 
 on_all_stores! {
-    a_long_history_is_read_in_pages,
+    only_the_values_that_are_shown_are_kept,
 }

@@ -1,5 +1,7 @@
 //! The view of a workflow's history.
 
+use std::ops::Range;
+
 use dtq_core::types::{Attempt, RawJson, TaskId, Timestamp};
 use dtq_runtime::workflow::{HistoryEvent, HistoryEventKind, HistoryEventState, StepError, WorkflowHistory};
 use serde::Serialize;
@@ -60,15 +62,21 @@ struct HistoryEventView {
 impl HistoryView {
     /// Returns the latest `limit` events whose number is less than `before`, or `None` if the task has no history.
     pub(crate) fn new(history: WorkflowHistory, before: Option<usize>, limit: usize) -> Option<Self> {
+        let shown = Self::shown(&history, before, limit);
         let WorkflowHistory { round, events, .. } = history;
         let total = events.len();
         if total == 0 && round == 0 {
             return None;
         }
-        let end = before.map_or(total, |before| before.saturating_sub(1).min(total));
-        let shown = (1..).zip(events).take(end).skip(end.saturating_sub(limit));
+        let shown = (1..).zip(events).take(shown.end).skip(shown.start);
         let events = shown.map(|(number, event)| HistoryEventView::new(number, event)).collect();
         Some(Self { round, total, events })
+    }
+
+    /// Returns the indexes of the events that [`Self::new`] includes.
+    pub(crate) fn shown(history: &WorkflowHistory, before: Option<usize>, limit: usize) -> Range<usize> {
+        let end = before.map_or(usize::MAX, |before| before.saturating_sub(1)).min(history.events.len());
+        end.saturating_sub(limit)..end
     }
 }
 

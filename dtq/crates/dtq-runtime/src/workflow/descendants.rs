@@ -2,10 +2,11 @@
 
 use std::collections::HashSet;
 
-use dtq_core::store::{HistoryCursor, Store, StoreError};
+use dtq_core::store::{Store, StoreError};
 use dtq_core::types::TaskId;
 
 use super::journal::Journal;
+use super::outline::Outline;
 
 pub(super) struct Descendant {
     pub(super) id: TaskId,
@@ -13,9 +14,10 @@ pub(super) struct Descendant {
     pub(super) journal: Option<Journal>,
 }
 
-/// Returns `None` if the history is damaged. The journal of a task that is not a workflow is empty.
+/// Returns the journal of an [`Outline`], or `None` if the history is damaged. The journal of a task that is not a
+/// workflow is empty.
 pub(super) async fn read_journal(store: &dyn Store, task: &TaskId) -> Result<Option<Journal>, StoreError> {
-    Ok(Journal::new(store.history(task, &HistoryCursor::default()).await?).ok())
+    Ok(Journal::new(Outline::read(store, task).await?.history).ok())
 }
 
 /// Returns a descendant that has ended without success, and whose journal meets a condition.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt::Display;
 
-use dtq_core::store::{HistoryCursor, StoreError};
+use dtq_core::store::{History, HistoryCursor, StoreError};
 use dtq_core::types::stored_secrets::redacted_text;
 use dtq_core::types::{Attempt, Status, TaskId, Timestamp};
 use serde::Serialize;
@@ -11,6 +11,7 @@ use serde::Serialize;
 use super::commands::{Command, Invocation, Role};
 use super::errors::StepError;
 use super::journal::{Cancellation, CommandTasks, Journal, Number, Received, Recorded};
+use super::outline::Outline;
 use super::saga::{Cleanup, CleanupRun, CleanupState, Obstacle};
 use crate::client::Client;
 
@@ -541,7 +542,27 @@ impl Client {
     /// # Errors
     /// Returns a [`StoreError`] if the store fails.
     pub async fn history(&self, workflow: &TaskId) -> Result<WorkflowHistory, StoreError> {
-        let history = self.store().history(workflow, &HistoryCursor::default()).await?;
+        self.describe_history(workflow, self.store().history(workflow, &HistoryCursor::default()).await?).await
+    }
+
+    /// Like [`Self::history`], but keeps little more in memory than what the caller shows. `shown` returns the indexes
+    /// of the events whose values it needs. The other events may have placeholders instead.
+    #[doc(hidden)]
+    pub async fn history_showing(
+        &self,
+        workflow: &TaskId,
+        shown: &(dyn Fn(&WorkflowHistory) -> Vec<usize> + Sync),
+    ) -> Result<WorkflowHistory, StoreError> {
+        let outline = Outline::read(&**self.store(), workflow).await?;
+        if !outline.has_many_pages() {
+            return self.describe_history(workflow, outline.history).await;
+        }
+        let draft = self.describe_history(workflow, outline.history.clone()).await?;
+        let values = shown(&draft).into_iter().filter_map(|index| draft.events.get(index)?.value.clone()).collect();
+        self.describe_history(workflow, outline.restore(&**self.store(), workflow, values).await?).await
+    }
+
+    async fn describe_history(&self, workflow: &TaskId, history: History) -> Result<WorkflowHistory, StoreError> {
         if history.entries.is_empty() {
             return Ok(WorkflowHistory::default());
         }

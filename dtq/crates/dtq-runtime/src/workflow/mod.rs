@@ -19,6 +19,7 @@
 //! | `determinism.rs` | `select!`, and the check that a replay takes no branch by chance |
 //! | `inline/` | the steps that an attempt runs itself |
 //! | `requeue.rs`, `requeue_check.rs` | what a requeue takes back, and when it is refused |
+//! | `outline.rs` | reads a history without keeping its large values |
 //! | `descendants.rs` | searches the histories of child workflows |
 //! | `runtime.rs` | the threads and the cached executions of a worker |
 //! | `attempt.rs` | one attempt: reads the history, runs an execution, and stores its progress |
@@ -39,6 +40,7 @@ mod history;
 mod inline;
 mod journal;
 mod mailbox;
+mod outline;
 mod requeue;
 pub(crate) mod requeue_check;
 pub mod runtime;

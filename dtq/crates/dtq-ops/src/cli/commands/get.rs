@@ -93,9 +93,11 @@ impl Get {
                 continue;
             }
 
-            let history = session.client.history(&record.id).await?;
+            let limit = self.events.unwrap_or(if self.json { usize::MAX } else { SHOWN_EVENTS });
+            let shown = |history: &_| HistoryView::shown(history, None, limit).collect();
+            let history = session.client.history_showing(&record.id, &shown).await?;
             if self.json {
-                let history = HistoryView::new(history, None, self.events.unwrap_or(usize::MAX));
+                let history = HistoryView::new(history, None, limit);
                 session.out.json(&RecordView::new(&record, history))?;
             } else {
                 // Read after the wait, so that all times in the record are in the past.
@@ -109,7 +111,6 @@ impl Get {
                 } else {
                     None
                 };
-                let limit = self.events.unwrap_or(SHOWN_EVENTS);
                 let steps =
                     history.events.iter().rev().take(limit).flat_map(|event| event.task_ids.iter().take(SHOWN_TASKS));
                 let ids = steps.chain(&record.blocked_by).collect();

@@ -120,7 +120,7 @@ async fn is_caused_by_step(client: &Client, examples: &[Record]) -> bool {
     let is_failed_workflow =
         |task: &Record| task.policy.workflow && matches!(task.status, Status::Failed | Status::DeadLettered);
     let Some(workflow) = examples.first().filter(|_| examples.iter().all(is_failed_workflow)) else { return false };
-    let history = client.history(&workflow.id).await.unwrap_or_default();
+    let history = client.history_showing(&workflow.id, &|_| Vec::new()).await.unwrap_or_default();
     history.steps().any(|step| step.state == HistoryEventState::Failed)
 }
 

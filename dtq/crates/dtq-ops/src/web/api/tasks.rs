@@ -18,7 +18,7 @@ use crate::web::errors::HttpError;
 use crate::web::extract::{HandlerResult, PathParams, QueryParams, SiteState, TaskPath};
 use crate::web::permits::parse_wait;
 use crate::web::visibility::values;
-use crate::web::{Access, Site, streams};
+use crate::web::{Access, Role, Site, streams};
 
 /// The maximum number of history events in one response.
 const MAX_EVENTS: usize = 1000;
@@ -84,7 +84,9 @@ pub(super) async fn one(
 ) -> HandlerResult {
     let before = parse_field("history_before", params.history_before.as_deref(), str::parse)?;
     let record = find(&site, &access, &path.id()?, parse_wait(params.wait.as_ref())?).await?;
-    let history = values::history(site.client.history(&record.id).await?, access.role());
+    let with_values = if access.role() == Role::Operate { MAX_EVENTS } else { 0 };
+    let shown = |history: &_| HistoryView::shown(history, before, with_values).collect();
+    let history = values::history(site.client.history_showing(&record.id, &shown).await?, access.role());
     let view = RecordView::new(&record, HistoryView::new(history, before, MAX_EVENTS));
     Ok(Json(view).into_response())
 }

@@ -49,10 +49,14 @@ pub(super) fn selected(visit: &Visit, history: &WorkflowHistory) -> Result<Range
     Ok(if start < end { start..end } else { 0..total })
 }
 
+/// Returns the indexes of the events that have their own rows.
+pub(super) fn with_own_rows(history: &WorkflowHistory, range: Range<usize>) -> Vec<usize> {
+    fold(&history.events, range).into_iter().filter(|part| part.len() == 1).flatten().collect()
+}
+
 /// Returns the tasks of the events that have their own rows.
 pub(super) fn shown_tasks<'a>(visit: &Visit, history: &'a WorkflowHistory, range: Range<usize>) -> Vec<&'a TaskId> {
-    let rows = fold(&history.events, range).into_iter().filter(|part| part.len() == 1);
-    rows.flat_map(|part| page_of(visit, &history.events[part.start])).collect()
+    with_own_rows(history, range).into_iter().flat_map(|index| page_of(visit, &history.events[index])).collect()
 }
 
 /// Returns the positions of the tasks that are shown for a step. The field `skip` opens a longer page.

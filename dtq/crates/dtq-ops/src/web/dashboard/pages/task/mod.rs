@@ -49,7 +49,8 @@ pub(in crate::web::dashboard) async fn requested(visit: &Visit) -> Result<Record
 
 pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {
     let task = requested(&visit).await?;
-    let (history, unreadable) = match visit.client().history(&task.id).await {
+    let shown = |all: &_| history::with_own_rows(all, history::selected(&visit, all).unwrap_or_default());
+    let (history, unreadable) = match visit.client().history_showing(&task.id, &shown).await {
         Ok(history) => (values::history(history, visit.access.role()), html! {}),
         Err(error) => (WorkflowHistory::default(), or_notice("The history", Err(error))),
     };
