@@ -1,11 +1,14 @@
 #!/usr/bin/env bash
 # Compares dtq with other libraries, and optionally with another commit of dtq. See docs/internals/benchmarks.md.
 #
-#   tests/tools/compare/run.sh [--baseline COMMIT] [--help | OPTION..]
+#   tests/tools/compare/run.sh [--baseline COMMIT] [features] [--help | OPTION..]
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
 source tests/common.sh
-[[ "$*" != *postgres* ]] || need_postgres
+# Without --store, the feature benchmark uses all stores.
+if [[ "$*" == *postgres* || ("$*" == *features* && "$*" != *--store* && "$*" != *--help*) ]]; then
+    need_postgres
+fi
 
 crate=tests/tools/compare
 export CARGO_TARGET_DIR="$PWD/target/compare"
@@ -20,7 +23,7 @@ if [ "${1:-}" = --baseline ]; then
     cp -p tests/tools/bench/slow_line.rs "$sources/tests/tools/bench/"
     cargo build --release --manifest-path "$sources/$crate/Cargo.toml"
     cp "$CARGO_TARGET_DIR/release/"{compare,commands} "$sources/"
-    set -- --baseline-program "$sources/compare" "${@:3}"
+    set -- "${@:3}" --baseline-program "$sources/compare"
 fi
 cargo build --release --manifest-path "$crate/Cargo.toml"
 "$CARGO_TARGET_DIR/release/compare" "$@"

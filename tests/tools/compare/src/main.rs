@@ -2,11 +2,16 @@
 //!
 //! Each run has a new store and a new process for its contender. The contenders take turns, so that a change in the
 //! machine's load affects all of them. The table shows the median of each figure.
+//!
+//! The `features` command times each feature instead.
 
 mod chart;
+mod child;
 mod commits;
 mod contenders;
+mod features;
 mod figure;
+mod ledger;
 mod measure;
 mod scenario;
 #[path = "../../bench/slow_line.rs"]
@@ -19,19 +24,22 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::ensure;
-use clap::Parser;
+use clap::{Parser, Subcommand};
 
 use contenders::{Library, Plan};
 use figure::Figure;
 use measure::Contender;
 use scenario::Scenario;
-use stores::StoreKind;
+use stores::{Settings, StoreKind};
 use table::Table;
 
 #[derive(Debug, Parser)]
 #[command(about = "Compares dtq with other libraries, and with another commit of dtq")]
-#[command(override_usage = "tests/tools/compare/run.sh [--baseline COMMIT] [OPTIONS]")]
+#[command(override_usage = "tests/tools/compare/run.sh [--baseline COMMIT] [features] [OPTIONS]")]
+#[command(args_conflicts_with_subcommands = true)]
 struct Options {
+    #[command(subcommand)]
+    command: Option<Command>,
     /// The scenarios to run, separated by commas
     #[arg(long, value_enum, value_delimiter = ',', default_value = "mixed,drain")]
     scenario: Vec<Scenario>,
@@ -87,14 +95,30 @@ struct Options {
     #[arg(long, value_name = "FILE")]
     chart: Option<PathBuf>,
     /// This program, built with another commit of dtq. run.sh passes it for --baseline
-    #[arg(long, hide = true)]
+    #[arg(long, hide = true, global = true)]
     baseline_program: Option<PathBuf>,
     /// Runs as the process of a contender, with this JSON
     #[arg(long, hide = true)]
     plan: Option<String>,
 }
 
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Times each feature on each store, through each interface and at two sizes, and prints the worst ratios first
+    #[command(override_usage = "tests/tools/compare/run.sh [--baseline COMMIT] features [OPTIONS]")]
+    Features(features::Options),
+}
+
 impl Options {
+    fn store_settings(&self) -> Settings<'_> {
+        Settings {
+            kind: self.store,
+            round_trip: self.round_trip,
+            appendfsync: self.appendfsync.as_deref(),
+            pgbouncer: self.pgbouncer,
+        }
+    }
+
     fn check(&self) -> anyhow::Result<()> {
         let needs_redis = self.chart.is_some() || self.appendfsync.is_some();
         ensure!(!needs_redis || self.store == StoreKind::Redis, "--chart and --appendfsync need --store redis");
@@ -163,12 +187,15 @@ fn milliseconds(text: &str) -> anyhow::Result<Duration> {
 
 fn main() -> anyhow::Result<()> {
     let options = Options::parse();
+    if let Some(Command::Features(features)) = &options.command {
+        return features::run(features, options.baseline_program.as_deref());
+    }
     if let Some(plan) = &options.plan {
         return contenders::run(&serde_json::from_str(plan)?);
     }
     options.check()?;
     if let Some(flush) = options.flush {
-        return commits::measure(&stores::Store::start(&options)?.url, flush, options.runs);
+        return commits::measure(&stores::Store::start(&options.store_settings())?.url, flush, options.runs);
     }
     options.scenario.iter().try_for_each(|&scenario| compare(&options, options.plan_for(scenario)))
 }

@@ -1,17 +1,16 @@
 //! Runs the process of a contender, and reads the server's usage at each of its checkpoints.
 
-use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::Options;
 use crate::contenders::{Library, Plan, SOAK_INTERVAL};
 use crate::figure::Figure;
 use crate::scenario::Scenario;
 use crate::stores::{Store, Usage};
+use crate::{Options, child};
 
 type Figures = Vec<(Figure, f64)>;
 
@@ -97,35 +96,26 @@ impl Contender {
         Ok(())
     }
 
-    /// Runs the process on a new store, and returns the figures that it prints. An empty line is a checkpoint.
+    /// Runs the process on a new store, and returns the figures that it prints.
     fn run(
         &self,
         options: &Options,
         mut checkpoint: impl FnMut(&mut Store, &mut Figures) -> Result<()>,
     ) -> Result<Figures> {
-        let mut store = Store::start(options)?;
+        let mut store = Store::start(&options.store_settings())?;
         let url = store.url.clone();
         let plan = serde_json::to_string(&Plan { url, ..self.plan.clone() })?;
-        let mut process = Command::new(&self.program)
-            .args([&self.first_argument, &plan])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()?;
-
-        let mut input = process.stdin.take().context("the process has no input")?;
-        let output = process.stdout.take().context("the process has no output")?;
         let mut figures = Vec::new();
-        for line in BufReader::new(output).lines() {
-            let line = line?;
-            if line.is_empty() {
-                checkpoint(&mut store, &mut figures)?;
-                writeln!(input)?;
-            } else {
-                let (figure, value): (Figure, Option<f64>) = serde_json::from_str(&line)?;
-                figures.push((figure, value.unwrap_or(f64::NAN)));
-            }
-        }
-        ensure!(process.wait()?.success(), "{} failed in the scenario {}", self.name, self.plan.scenario);
+        // JSON has null in place of NaN.
+        let to_figure = |(figure, value): (Figure, Option<f64>)| (figure, value.unwrap_or(f64::NAN));
+        let mut command = Command::new(&self.program);
+        let messages = child::run(command.args([&self.first_argument, &plan]), |messages| {
+            figures.extend(messages.drain(..).map(to_figure));
+            checkpoint(&mut store, &mut figures)
+        });
+        let messages =
+            messages.with_context(|| format!("{} failed in the scenario {}", self.name, self.plan.scenario))?;
+        figures.extend(messages.into_iter().map(to_figure));
         Ok(figures)
     }
 

@@ -16,22 +16,10 @@ pub(crate) enum Scenario {
     Drain,
     /// Plain tasks, in a queue that also has tasks with groups and rates. The next scenarios use that queue, too
     Shared,
-    /// An idempotency key for each task
-    Keys,
-    /// A unique key for each task
-    Unique,
     /// One large group
     Tenant,
     /// 10,000 groups
     Groups,
-    /// 1,000 ordered groups
-    Ordered,
-    /// Delayed tasks that are all due when the worker starts
-    Delayed,
-    /// Tasks that succeed in their third attempt
-    Failing,
-    /// Workflows that run ten steps, one after another. Each step counts as a task
-    Chains,
     /// Empty tasks, one at a time, for an idle worker
     Single,
     /// As many producers as workers enqueue single tasks on a timetable. Each handler takes 20 ms

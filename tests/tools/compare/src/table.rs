@@ -51,6 +51,6 @@ fn median(values: Vec<f64>) -> f64 {
 
 /// Formats a number with at least three significant digits.
 pub(crate) fn rounded(value: f64) -> String {
-    let decimals = if value.fract() == 0.0 { 0 } else { (2.0 - value.log10().floor()).clamp(0.0, 4.0) as usize };
+    let decimals = if value.fract() == 0.0 { 0 } else { (2.0 - value.abs().log10().floor()).clamp(0.0, 4.0) as usize };
     format!("{value:.decimals$}")
 }

@@ -5,11 +5,11 @@
 
 mod mixed;
 mod timetable;
-mod with_apalis;
+pub(crate) mod with_apalis;
 mod with_awa;
 mod with_dbos;
 mod with_dtq;
-mod with_graphile;
+pub(crate) mod with_graphile;
 mod with_river;
 mod with_table;
 
@@ -24,19 +24,21 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use crate::child::{self, checkpoint};
 use crate::figure::Figure;
+use crate::ledger::note;
 use crate::scenario::Scenario;
 
 /// The number of tasks that a producer passes to the library at once.
 const BATCH: usize = 1024;
 /// How many tasks each worker runs at once. This is dtq's default.
-const CONCURRENCY: usize = 64;
+pub(crate) const CONCURRENCY: usize = 64;
 /// How often the contenders poll that need to on Postgres.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the workers get to become idle, or to open their connections under load.
 const WARM_UP: Duration = Duration::from_secs(3);
-const WORKFLOW_STEPS: usize = 5;
-const TIME_LIMIT: Duration = Duration::from_secs(900);
+pub(crate) const WORKFLOW_STEPS: usize = 5;
+pub(crate) const TIME_LIMIT: Duration = Duration::from_secs(900);
 /// The time between two checkpoints of a soak.
 pub(crate) const SOAK_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -137,7 +139,7 @@ async fn play<E: Endpoint>(plan: &Plan) -> Result<()> {
     if plan.scenario.has_backlog() {
         return drain::<E>(plan).await;
     }
-    let workers = Workers::start(if E::NEEDS_WORKERS { connect::<E>(plan).await? } else { Vec::new() });
+    let workers = Workers::start(if E::NEEDS_WORKERS { connect::<E>(plan).await? } else { Vec::new() }, E::work);
     match plan.scenario {
         Scenario::Idle => idle(plan).await?,
         Scenario::Queues => one_after_another(E::connect(plan).await?, plan).await?,
@@ -156,7 +158,7 @@ async fn drain<E: Endpoint>(plan: &Plan) -> Result<()> {
     enqueue_backlog(&producer, plan.tasks).await?;
     checkpoint().await?;
 
-    let workers = Workers::start(workers);
+    let workers = Workers::start(workers, E::work);
     wait_until(|| runs() >= plan.tasks).await?;
     checkpoint().await?;
     workers.stop().await?;
@@ -219,16 +221,20 @@ async fn connect<E: Endpoint>(plan: &Plan) -> Result<Vec<E>> {
     Ok(endpoints)
 }
 
-struct Workers {
+pub(crate) struct Workers {
     running: JoinSet<()>,
     stop: CancellationToken,
 }
 
 impl Workers {
-    fn start(endpoints: Vec<impl Endpoint>) -> Self {
+    /// Calls `work` for each endpoint, with its name and the token that stops it.
+    pub(crate) fn start<E, F>(endpoints: Vec<E>, work: impl Fn(E, String, CancellationToken) -> F) -> Self
+    where
+        F: Future<Output = Result<()>> + Send + 'static,
+    {
         let mut workers = Self { running: JoinSet::new(), stop: CancellationToken::new() };
         for (number, endpoint) in endpoints.into_iter().enumerate() {
-            let work = endpoint.work(format!("worker-{number}"), workers.stop.clone());
+            let work = work(endpoint, format!("worker-{number}"), workers.stop.clone());
             workers.running.spawn(async {
                 if let Err(error) = work.await {
                     eprintln!("a worker has failed: {error:#}");
@@ -239,7 +245,7 @@ impl Workers {
         workers
     }
 
-    async fn stop(self) -> Result<()> {
+    pub(crate) async fn stop(self) -> Result<()> {
         self.stop.cancel();
         tokio::time::timeout(TIME_LIMIT, self.running.join_all()).await?;
         Ok(())
@@ -255,16 +261,9 @@ async fn wait_until(mut have_run: impl FnMut() -> bool) -> Result<()> {
     Ok(())
 }
 
-/// Waits until the parent process has read the server's usage.
-async fn checkpoint() -> Result<()> {
-    println!();
-    tokio::task::spawn_blocking(|| std::io::stdin().read_line(&mut String::new())).await??;
-    Ok(())
-}
-
 /// Sends a figure to the parent process.
 fn report(figure: Figure, value: f64) {
-    println!("{}", serde_json::json!([figure, value]));
+    child::send((figure, value));
 }
 
 fn millis(time: Duration) -> f64 {
@@ -283,9 +282,4 @@ fn count_run() {
 
 fn runs() -> usize {
     RUNS.load(Ordering::Relaxed)
-}
-
-/// Returns the text that makes a payload 183 bytes long: `{"order":12345,"note":".."}`.
-fn note() -> String {
-    "x".repeat(158)
 }

@@ -1,7 +1,6 @@
 //! dtq with default settings.
 
 use std::ops::Range;
-use std::time::Duration;
 
 use anyhow::{Context, Result};
 use dtq::types::QueueName;
@@ -20,7 +19,6 @@ use crate::scenario::{Kind, Scenario};
 
 dtq::driver!(sqlx::Postgres);
 
-const CHAIN_STEPS: usize = 10;
 const SMALL_SHOP: usize = 1_000_000;
 static SMALL_SHOP_STARTED: Notify = Notify::const_new();
 
@@ -31,34 +29,10 @@ async fn charge(order: usize, note: String) {
     handle(order).await;
 }
 
-#[dtq::task(queue = "high", timeout = "30s", backoff = fixed("1ms"))]
-async fn charge_with_retries(ctx: &dtq::Context, order: usize, note: String) -> Result<(), TaskError> {
-    let _ = (order, note);
-    if ctx.attempt() < 3 {
-        return Err(TaskError::new("the gateway is busy"));
-    }
-    count_run();
-    Ok(())
-}
-
 #[dtq::task(queue = "high", timeout = "30s", unique = "{order}")]
 async fn refresh(order: usize, note: String) {
     let _ = note;
     handle(order).await;
-}
-
-#[dtq::task(queue = "high", timeout = "30s", group = "{shop}", ordered)]
-async fn charge_in_order(shop: usize, note: String) {
-    let _ = (shop, note);
-    count_run();
-}
-
-#[dtq::task(queue = "high")]
-async fn charge_each(flow: &Flow, orders: Range<usize>) -> Result<(), TaskError> {
-    for order in orders {
-        flow.run(charge::enqueue(order, note())).await?;
-    }
-    Ok(())
 }
 
 #[dtq::task(inline)]
@@ -89,12 +63,6 @@ async fn handle_end(ctx: dtq::Context, next: Next) -> AttemptOutcome {
 /// Never enqueued. Its limits make the queue a shared one.
 #[dtq::task(queue = "high", rate = "100/s", concurrency = 8)]
 async fn call_partner() {}
-
-#[dtq::task(queue = "high", timeout = "30s", idempotency_key = "{order}")]
-async fn charge_once(order: usize, note: String) {
-    let _ = (order, note);
-    count_run();
-}
 
 #[dtq::task(queue = "high", timeout = "30s", group = "{shop}")]
 async fn charge_in_shop(shop: usize, note: String) {
@@ -129,7 +97,7 @@ pub(super) async fn measure_first_starts(plan: &Plan) -> Result<()> {
     checkpoint().await?;
 
     let began = Instant::now();
-    let workers = Workers::start(connect::<Dtq>(plan).await?);
+    let workers = Workers::start(connect::<Dtq>(plan).await?, Dtq::work);
     wait_until(|| runs() > 0).await?;
     report(Figure::FirstStart, millis(began.elapsed()));
     SMALL_SHOP_STARTED.notified().await;
@@ -165,17 +133,8 @@ impl Endpoint for Dtq {
             Scenario::Idle => {}
             Scenario::Mixed | Scenario::Soak => mixed::enqueue(client, numbers).await?,
             Scenario::Drain | Scenario::Shared => drop(charge::enqueue_many(calls).on(client).await?),
-            Scenario::Keys => drop(charge_once::enqueue_many(calls).on(client).await?),
-            Scenario::Unique => drop(refresh::enqueue_many(calls).on(client).await?),
             Scenario::Tenant => drop(charge_in_shop::enqueue_many(in_shops(1)).on(client).await?),
             Scenario::Groups => drop(charge_in_shop::enqueue_many(in_shops(10_000)).on(client).await?),
-            Scenario::Ordered => drop(charge_in_order::enqueue_many(in_shops(1_000)).on(client).await?),
-            Scenario::Delayed => drop(charge::enqueue_many(calls).delay(Duration::from_millis(1)).on(client).await?),
-            Scenario::Failing => drop(charge_with_retries::enqueue_many(calls).on(client).await?),
-            Scenario::Chains => {
-                let chain = |first| first..numbers.end.min(first + CHAIN_STEPS);
-                charge_each::enqueue_many(numbers.clone().step_by(CHAIN_STEPS).map(chain)).on(client).await?;
-            }
             Scenario::Single | Scenario::Fleet | Scenario::MixedFleet => match self.scenario.kind_of(first) {
                 Kind::Plain => drop(charge::enqueue(first, note()).on(client).await?),
                 Kind::Unique => drop(refresh::enqueue(first, note()).on(client).await?),

@@ -23,11 +23,7 @@ pub(super) struct Graphile(Worker);
 
 impl Endpoint for Graphile {
     async fn connect(plan: &Plan) -> Result<Self> {
-        let options = WorkerOptions::default()
-            .concurrency(plan.concurrency.unwrap_or(CONCURRENCY))
-            .listen_os_shutdown_signals(false)
-            .local_queue(LocalQueueConfig::default())
-            .complete_job_batch_delay(Duration::from_millis(2));
+        let options = options(plan.concurrency.unwrap_or(CONCURRENCY));
         Ok(Self(options.define_job::<Charge>().database_url(&plan.url).init().await?))
     }
 
@@ -39,12 +35,24 @@ impl Endpoint for Graphile {
     }
 
     async fn work(self, _: String, stop: CancellationToken) -> Result<()> {
-        let shut_down = async {
-            stop.cancelled().await;
-            self.0.request_shutdown();
-            Ok(())
-        };
-        tokio::try_join!(self.0.run(), shut_down)?;
-        Ok(())
+        run_until(&self.0, stop).await
     }
+}
+
+pub(crate) fn options(concurrency: usize) -> WorkerOptions {
+    WorkerOptions::default()
+        .concurrency(concurrency)
+        .listen_os_shutdown_signals(false)
+        .local_queue(LocalQueueConfig::default())
+        .complete_job_batch_delay(Duration::from_millis(2))
+}
+
+pub(crate) async fn run_until(worker: &Worker, stop: CancellationToken) -> Result<()> {
+    let shut_down = async {
+        stop.cancelled().await;
+        worker.request_shutdown();
+        Ok(())
+    };
+    tokio::try_join!(worker.run(), shut_down)?;
+    Ok(())
 }

@@ -9,18 +9,27 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use clap::ValueEnum;
+use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
 use self::postgres::Postgres;
 use self::redis::Redis;
-use crate::Options;
 use crate::slow_line::SlowLine;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 pub(crate) enum StoreKind {
     Redis,
     Postgres,
     Sqlite,
+}
+
+pub(crate) struct Settings<'a> {
+    pub(crate) kind: StoreKind,
+    /// The time to add between the clients and a server.
+    pub(crate) round_trip: Duration,
+    /// The sync policy of the append-only file of Redis, if that is turned on.
+    pub(crate) appendfsync: Option<&'a str>,
+    pub(crate) pgbouncer: bool,
 }
 
 enum Server {
@@ -32,7 +41,7 @@ enum Server {
 pub(crate) struct Store {
     pub(crate) url: String,
     server: Option<Server>,
-    _folder: TempDir,
+    folder: TempDir,
 }
 
 /// What a server has used since it started.
@@ -52,26 +61,26 @@ pub(crate) struct Usage {
 }
 
 impl Store {
-    pub(crate) fn start(options: &Options) -> Result<Self> {
+    pub(crate) fn start(settings: &Settings) -> Result<Self> {
         let folder = tempfile::tempdir()?;
-        let delayed = |port| match options.round_trip {
+        let delayed = |port| match settings.round_trip {
             Duration::ZERO => Ok(port),
             round_trip => SlowLine::to(port, round_trip / 2).map(|line| line.port()),
         };
-        let (url, server) = match options.store {
+        let (url, server) = match settings.kind {
             StoreKind::Sqlite => (format!("sqlite://{}", folder.path().join("tasks.db").display()), None),
             StoreKind::Redis => {
-                let server = Redis::start(folder.path(), options.appendfsync.as_deref())?;
+                let server = Redis::start(folder.path(), settings.appendfsync)?;
                 // Only dtq reads this option.
                 (format!("redis://127.0.0.1:{}?allow_no_aof=true", delayed(server.port)?), Some(Server::Redis(server)))
             }
             StoreKind::Postgres => {
                 let mut server = Box::new(Postgres::start(folder.path())?);
-                let port = if options.pgbouncer { server.start_pooler(folder.path())? } else { server.port };
+                let port = if settings.pgbouncer { server.start_pooler(folder.path())? } else { server.port };
                 (postgres::url(delayed(port)?), Some(Server::Postgres(server)))
             }
         };
-        Ok(Self { url, server, _folder: folder })
+        Ok(Self { url, server, folder })
     }
 
     /// Returns `None` if there is no server.
@@ -81,6 +90,11 @@ impl Store {
             Some(Server::Postgres(server)) => Some(server.usage()?),
             None => None,
         })
+    }
+
+    /// Returns the size of SQLite's files.
+    pub(crate) fn file_bytes(&self) -> Result<f64> {
+        std::fs::read_dir(&self.folder)?.map(|file| Ok(file?.metadata()?.len() as f64)).sum()
     }
 
     pub(crate) fn postgres(&mut self) -> Option<&mut Postgres> {

@@ -78,9 +78,14 @@ impl Postgres {
         Ok(port)
     }
 
-    /// Gives the planner the statistics that it would have for a backlog that has grown slowly.
+    /// Gives the planner the statistics that it would have for a backlog that has grown slowly. Empty tables are
+    /// left out, because plans for them would not suit the rows that the run adds.
     pub(crate) fn analyze(&mut self) -> Result<()> {
-        Ok(self.admin.batch_execute("ANALYZE")?)
+        let tables = "SELECT relid::regclass::text FROM pg_stat_user_tables WHERE pg_relation_size(relid) > 0";
+        for table in self.admin.query(tables, &[])? {
+            self.admin.batch_execute(&format!("ANALYZE {}", table.get::<_, &str>(0)))?;
+        }
+        Ok(())
     }
 
     /// Opens or ends a transaction that keeps the server from removing dead rows.
