@@ -17,8 +17,6 @@ pub(crate) struct Ledger {
     due: Vec<AtomicU64>,
     began: Vec<AtomicU64>,
     left: AtomicUsize,
-    /// Notifies the waiting caller when this number of tasks is left.
-    awaited: AtomicUsize,
     done: Notify,
     /// Sends the numbers of tasks to the ledger of another process, and `None` at the end.
     elsewhere: Option<mpsc::Sender<Option<usize>>>,
@@ -42,7 +40,6 @@ impl Ledger {
             due: zeros(),
             began: zeros(),
             left: AtomicUsize::new(tasks),
-            awaited: AtomicUsize::new(0),
             done: Notify::new(),
             elsewhere: None,
         }
@@ -65,7 +62,7 @@ impl Ledger {
             let _ = elsewhere.send(Some(number));
         } else if self.runs[number].fetch_add(1, Ordering::Relaxed) == 0 {
             self.began[number].store(self.now(), Ordering::Relaxed);
-            if self.left.fetch_sub(1, Ordering::AcqRel) == self.awaited.load(Ordering::Acquire) + 1 {
+            if self.left.fetch_sub(1, Ordering::AcqRel) == 1 {
                 self.done.notify_one();
             }
         }
@@ -82,15 +79,9 @@ impl Ledger {
 
     /// Waits until all tasks have run, or none has for a long time.
     pub(crate) async fn all_ran(&self) {
-        self.ran_but(0).await;
-    }
-
-    /// Waits until at most `rest` tasks are left, or none has run for a long time.
-    pub(crate) async fn ran_but(&self, rest: usize) {
-        self.awaited.store(rest, Ordering::Release);
         loop {
             let left = self.left();
-            if left <= rest {
+            if left == 0 {
                 return;
             }
             let stalled = tokio::time::timeout(STALL, self.done.notified()).await.is_err();
@@ -149,17 +140,6 @@ mod tests {
         let ledger = Ledger::new(4);
         [0, 2, 2, 2, 3].into_iter().for_each(|number| ledger.mark(number));
         assert_eq!((ledger.left(), ledger.reconcile()), (1, (1, 2)));
-    }
-
-    #[tokio::test]
-    async fn a_waiter_for_a_part_returns_when_it_has_run() {
-        let ledger = Ledger::new(3);
-        ledger.mark(0);
-        let marks = async { ledger.mark(1) };
-        tokio::join!(ledger.ran_but(1), marks);
-        assert_eq!(ledger.left(), 1);
-        ledger.mark(2);
-        ledger.all_ran().await;
     }
 
     #[test]

@@ -62,8 +62,7 @@ pub(crate) struct Args {
     /// Worker processes in the phase `fleet`, separated by commas: one fleet after the other
     #[arg(long, value_delimiter = ',', default_values_t = [1, 4])]
     pub(crate) processes: Vec<usize>,
-    /// Tasks that are in the queue, or on the schedule, in the phases `backlog` and `scheduled`; a hundredth of them
-    /// first. Also the rows that wait in the phase `outbox`
+    /// Delayed tasks in the phase `scheduled`; a hundredth of them first. Also the rows that wait in the phase `outbox`
     #[arg(long, default_value_t = 1_000_000)]
     pub(crate) backlog: usize,
 }

@@ -35,7 +35,7 @@ async fn naps(time: Duration) {
 }
 
 /// The workers of all phases declare this schedule, so it is rare and stays out of the queue that most of them use.
-#[dtq::task(queue = "groups", cron = "0 0 29 2 *")]
+#[dtq::task(queue = "leap-days", cron = "0 0 29 2 *")]
 async fn on_leap_days() {}
 
 /// Each measurement, with its bound in milliseconds.

@@ -125,7 +125,7 @@ async fn enqueue(args: &Args, setting: &Setting, kind: Kind) -> anyhow::Result<(
     Ok(())
 }
 
-pub(super) async fn drain(args: &Args, setting: &Setting, ledger: &Arc<Ledger>) -> anyhow::Result<()> {
+async fn drain(args: &Args, setting: &Setting, ledger: &Arc<Ledger>) -> anyhow::Result<()> {
     let worker = worker(setting, args.concurrency, ledger).await?;
     ledger.all_ran().await;
     // The stop settles the last tasks. Without it, the result would not include them.

@@ -5,20 +5,18 @@ mod cluster;
 mod delayed;
 mod everyday;
 mod fleet;
-mod groups;
 mod idle;
-mod inline_steps;
 mod latency;
 mod load;
 mod memory;
 mod notice;
 mod outbox;
-mod retries;
+mod scheduled;
 mod simulation;
-mod standing;
 mod submit;
 mod tasks;
-mod workflows;
+mod waiting;
+mod wake_up;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -53,8 +51,6 @@ pub(crate) enum Phase {
     Large,
     /// The same, in ten priorities
     Priorities,
-    /// Enqueue and drain after few and many ready tasks, and compare
-    Backlog,
     /// Enqueue and drain next to few and many delayed tasks, and compare
     Scheduled,
     /// Drain with worker processes: one, then several
@@ -67,20 +63,12 @@ pub(crate) enum Phase {
     Notice,
     /// How late delayed tasks start, with idle workers
     Delayed,
-    /// Tasks that fail twice before they succeed
-    Retries,
     /// Default settings: an idle worker, tasks that come one by one to it, and a drain; beside bare stream commands
     Everyday,
     /// What an idle worker costs
     Idle,
-    /// Enqueue in batches and drain tasks with a group, in ten groups and with a group for each task, and compare
-    Groups,
-    /// Workflows with ten steps one after another, and one with all steps at once: the costs are per step
-    Workflows,
-    /// The cost of a step in a chain of 10,000, compared with chains of 200; with one worker and with four
-    LongWorkflows,
-    /// Inline steps: a chain of 5,000, an agent with 200 turns, and 10,000 workflows that wake at once
-    InlineSteps,
+    /// 10,000 workflows that wake at once, and how late the timers of others fire
+    WakeUp,
     /// The memory of a worker process that has started and suspended workflows; try `--tasks 100000`
     WaitingWorkflows,
     /// The memory of a task, and of a worker with ten thousand tasks
@@ -117,21 +105,16 @@ pub(crate) async fn run(phase: Phase, args: &Args) -> anyhow::Result<Vec<Line>> 
         Phase::Results => load::results(args, &setting).await,
         Phase::Large => load::large(args, &setting).await,
         Phase::Priorities => load::priorities(args, &setting).await,
-        Phase::Backlog => standing::backlog(args, &setting).await,
-        Phase::Scheduled => standing::scheduled(args, &setting).await,
+        Phase::Scheduled => scheduled::run(args, &setting).await,
         Phase::Fleet => fleet::run(args, &setting).await,
         Phase::Notice => notice::run(args, &setting).await,
         Phase::Latency => latency::at_rate(args, &setting).await,
         Phase::HalfLoad => latency::at_half_load(args, &setting).await,
         Phase::Delayed => delayed::run(args, &setting).await,
-        Phase::Retries => retries::run(args, &setting).await,
         Phase::Everyday => everyday::run(args, &setting).await,
         Phase::Idle => idle::run(args, &setting).await,
-        Phase::Groups => groups::run(args, &setting).await,
-        Phase::Workflows => workflows::run(args, &setting).await,
-        Phase::LongWorkflows => workflows::long(args).await,
-        Phase::InlineSteps => inline_steps::run(args).await,
-        Phase::WaitingWorkflows => workflows::waiting(args, &setting).await,
+        Phase::WakeUp => wake_up::run(args).await,
+        Phase::WaitingWorkflows => waiting::run(args, &setting).await,
         Phase::Memory => memory::run(args, &setting).await,
         Phase::Outbox => outbox::run(args, &setting).await,
         Phase::Bounds => bounds::run(args, setting).await,

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use dtq::{Context, TaskError};
 use tokio_util::sync::CancellationToken;
 
 use crate::ledger::Ledger;
@@ -27,23 +26,6 @@ pub(super) async fn echo(#[state] ledger: &Arc<Ledger>, n: usize, padding: Strin
     let _ = padding;
     ledger.mark(n);
     n
-}
-
-/// The same as `noop`, with a group.
-#[dtq::task(queue = "groups", retention = "0s", group = "{group}")]
-pub(super) async fn grouped(#[state] ledger: &Arc<Ledger>, n: usize, group: usize, padding: String) {
-    let _ = (group, padding);
-    ledger.mark(n);
-}
-
-/// Fails twice, then does what `noop` does.
-#[dtq::task(queue = "bench", retention = "0s", max_attempts = 3, backoff = fixed("1ms"))]
-pub(super) async fn stubborn(ctx: &Context, #[state] ledger: &Arc<Ledger>, n: usize) -> Result<(), TaskError> {
-    if ctx.attempt() < 3 {
-        return Err(TaskError::new("not yet"));
-    }
-    ledger.mark(n);
-    Ok(())
 }
 
 /// Opens once, for all waiting tasks.

@@ -1,4 +1,4 @@
-//! Inline steps at scale: a long chain, an agent with a long conversation, and many workflows that wake at once.
+//! Many workflows that wake at once, and then run a queued or an inline step.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,9 +13,6 @@ use crate::options::Args;
 use crate::report::Line;
 use crate::setting::Setting;
 
-const CHAIN: usize = 5000;
-const TURNS: usize = 200;
-const TOOL_BYTES: usize = 25_000;
 const SLEEPERS: usize = 10_000;
 /// The workflows whose timers fire after the others have woken, one every 20 ms.
 const TIMERS: u64 = 100;
@@ -26,35 +23,6 @@ const TIMEOUT: Duration = Duration::from_secs(600);
 
 static RUNNING: AtomicUsize = AtomicUsize::new(0);
 static MOST_RUNNING: AtomicUsize = AtomicUsize::new(0);
-
-#[dtq::task(inline)]
-async fn link(#[state] ledger: &Arc<Ledger>, number: usize) {
-    ledger.mark(number);
-}
-
-#[dtq::task(queue = "bench")]
-async fn inline_chain(flow: &Flow) -> Result<(), TaskError> {
-    for number in 0..CHAIN {
-        flow.run(link::enqueue(number)).await?;
-    }
-    Ok(())
-}
-
-/// Returns text that cannot be compressed.
-#[dtq::task(inline)]
-async fn tool(#[state] ledger: &Arc<Ledger>, conversation: Vec<String>) -> String {
-    ledger.mark(conversation.len());
-    std::iter::repeat_with(fastrand::alphanumeric).take(TOOL_BYTES).collect()
-}
-
-#[dtq::task(queue = "bench")]
-async fn agent(flow: &Flow, turns: usize) -> Result<(), TaskError> {
-    let mut conversation = Vec::new();
-    for _ in 0..turns {
-        conversation.push(flow.run(tool::enqueue(conversation.clone())).await?);
-    }
-    Ok(())
-}
 
 async fn work(ledger: &Ledger, number: usize) {
     MOST_RUNNING.fetch_max(RUNNING.fetch_add(1, Ordering::Relaxed) + 1, Ordering::Relaxed);
@@ -90,46 +58,7 @@ async fn timer(flow: &Flow, until: i64) {
 }
 
 pub(super) async fn run(args: &Args) -> anyhow::Result<Vec<Line>> {
-    let mut lines = chain(args).await?;
-    for turns in [TURNS / 2, TURNS] {
-        lines.push(conversation(args, turns).await?);
-    }
-    for is_inline in [false, true] {
-        lines.push(wake_up(args, is_inline).await?);
-    }
-    Ok(lines)
-}
-
-/// Compares the last thousand steps of a chain with the first.
-async fn chain(args: &Args) -> anyhow::Result<Vec<Line>> {
-    let setting = Setting::new(args)?;
-    let ledger = Ledger::new(CHAIN);
-    let worker = worker(&setting, SLOTS, &ledger).await?;
-    inline_chain::enqueue().on(&setting.client()?).await?;
-    let thousand_after = async |name, done: usize| {
-        ledger.ran_but(CHAIN - done).await;
-        let span = Span::begin(&setting)?;
-        ledger.ran_but(CHAIN - done - 1000).await;
-        anyhow::Ok(span.end(&setting)?.line(name, args, 1000))
-    };
-    let first = thousand_after("chain-first", 0).await?;
-    let last = thousand_after("chain-last", CHAIN - 1000).await?.compared_with(&first);
-    worker.stop().await;
-    Ok(vec![first, last.reconciled(ledger.reconcile())])
-}
-
-async fn conversation(args: &Args, turns: usize) -> anyhow::Result<Line> {
-    let setting = Setting::new(args)?;
-    let ledger = Ledger::new(turns);
-    let worker = worker(&setting, SLOTS, &ledger).await?;
-    let span = Span::begin(&setting)?;
-    agent::enqueue(turns).on(&setting.client()?).await?.result(TIMEOUT).await?;
-    let spent = span.end(&setting)?;
-    worker.stop().await;
-    Ok(spent
-        .line("agent", args, turns)
-        .reconciled(ledger.reconcile())
-        .with("bytes_per_turn", spent.bytes / turns as f64))
+    Ok(vec![wake_up(args, false).await?, wake_up(args, true).await?])
 }
 
 /// The percentiles are the delays of other workflows' timers.

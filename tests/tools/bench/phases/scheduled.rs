@@ -1,4 +1,4 @@
-//! Compares the same work next to few and many tasks in the queue or on the schedule.
+//! Compares the same work next to few and many delayed tasks.
 
 use std::time::Duration;
 
@@ -12,15 +12,8 @@ use crate::setting::Setting;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// Ready tasks that are before the measured ones.
-pub(super) async fn backlog(args: &Args, setting: &Setting) -> anyhow::Result<Vec<Line>> {
-    let (few, many) = sizes(args);
-    let small = beside_backlog(args, setting, few).await?;
-    Ok(compared(small, beside_backlog(args, &Setting::new(args)?, many).await?))
-}
-
 /// Tasks that are due in a day.
-pub(super) async fn scheduled(args: &Args, setting: &Setting) -> anyhow::Result<Vec<Line>> {
+pub(super) async fn run(args: &Args, setting: &Setting) -> anyhow::Result<Vec<Line>> {
     let (few, many) = sizes(args);
     let small = beside_schedule(args, setting, few).await?;
     Ok(compared(small, beside_schedule(args, &Setting::new(args)?, many).await?))
@@ -31,32 +24,9 @@ fn sizes(args: &Args) -> (usize, usize) {
 }
 
 /// Adds a comparison with the small size to the lines of the large one.
-pub(super) fn compared(small: Vec<Line>, large: Vec<Line>) -> Vec<Line> {
+fn compared(small: Vec<Line>, large: Vec<Line>) -> Vec<Line> {
     let ratios: Vec<_> = large.into_iter().zip(&small).map(|(large, small)| large.compared_with(small)).collect();
     small.into_iter().chain(ratios).collect()
-}
-
-/// Enqueues after the backlog, drains the same number with one worker, and then the rest.
-async fn beside_backlog(args: &Args, setting: &Setting, standing: usize) -> anyhow::Result<Vec<Line>> {
-    let span = Span::begin(setting)?;
-    enqueue_noops(args, setting, 0..standing).await?;
-    let bytes = span.end(setting)?.bytes / standing as f64;
-    let span = Span::begin(setting)?;
-    enqueue_noops(args, setting, standing..standing + args.tasks).await?;
-    let enqueued = span.end(setting)?;
-
-    let ledger = Ledger::new(standing + args.tasks);
-    let span = Span::begin(setting)?;
-    let worker = worker(setting, args.concurrency, &ledger).await?;
-    ledger.ran_but(standing).await;
-    let drained = span.end(setting)?;
-    ledger.all_ran().await;
-    worker.stop().await;
-    let line = |line: Line| line.with("standing_tasks", standing as f64);
-    Ok(vec![
-        line(enqueued.line("backlog-in", args, args.tasks)).with("bytes_per_queued_task", bytes),
-        line(drained.line("backlog-out", args, args.tasks)).reconciled(ledger.reconcile()),
-    ])
 }
 
 /// Runs the usual batch. The delayed tasks must still be there afterwards.
