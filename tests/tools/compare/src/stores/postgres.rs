@@ -116,15 +116,24 @@ impl Postgres {
 /// Returns the CPU time of a process and of all its children but one, including those that have exited.
 #[cfg(target_os = "linux")]
 fn cpu_us(parent: i32, except: i32) -> Result<f64> {
-    let stat = procfs::process::Process::new(parent)?.stat()?;
-    let mut total = (stat.cutime + stat.cstime) as f64 * 1e6 / procfs::ticks_per_second() as f64;
-    for process in procfs::process::all_processes()?.flatten() {
-        let is_child = process.stat().is_ok_and(|stat| stat.ppid == parent);
-        if process.pid == parent || is_child && process.pid != except {
-            total += process.schedstat().map_or(0.0, |stat| stat.sum_exec_runtime as f64 / 1e3);
+    let exited_us = || -> Result<f64> {
+        let stat = procfs::process::Process::new(parent)?.stat()?;
+        Ok((stat.cutime + stat.cstime) as f64 * 1e6 / procfs::ticks_per_second() as f64)
+    };
+    loop {
+        let before = exited_us()?;
+        let mut total = before;
+        for process in procfs::process::all_processes()?.flatten() {
+            let is_child = process.stat().is_ok_and(|stat| stat.ppid == parent);
+            if process.pid == parent || is_child && process.pid != except {
+                total += process.schedstat().map_or(0.0, |stat| stat.sum_exec_runtime as f64 / 1e3);
+            }
+        }
+        // A child that has exited meanwhile may be missing from the total.
+        if exited_us()? == before {
+            return Ok(total);
         }
     }
-    Ok(total)
 }
 
 #[cfg(not(target_os = "linux"))]
