@@ -293,7 +293,7 @@ pub(super) struct CommandTasks {
     /// Those of them whose latest attempt has not ended.
     pub(super) running_inline: BTreeSet<u32>,
     /// Those of them that wait for another attempt, by its due time.
-    pub(super) retrying_inline: BTreeSet<(Timestamp, u32)>,
+    retrying_inline: BTreeSet<(Timestamp, u32)>,
     /// The parts below this one have started inline, or have ended.
     first_unstarted: u32,
     /// No part has started inline more often than this.
@@ -386,9 +386,17 @@ impl CommandTasks {
     pub(super) fn waiting_inline(&self, at: Timestamp) -> impl Iterator<Item = (Timestamp, u32)> {
         let unstarted = (self.first_unstarted..self.count).filter(|part| !self.inline.contains_key(part));
         let retries = self.retrying_inline.range(..=(at, u32::MAX)).copied();
-        // Another version may have enqueued some parts.
-        let is_left = |(_, part): &(Timestamp, u32)| *part >= self.enqueued && !self.ends.contains_key(part);
-        retries.chain(unstarted.map(|part| (Timestamp::default(), part))).filter(is_left)
+        retries.chain(unstarted.map(|part| (Timestamp::default(), part))).filter(|&(_, part)| self.is_left_inline(part))
+    }
+
+    /// Returns the first time after `now` at which the backoff of a part ends.
+    pub(super) fn next_inline_retry(&self, now: Timestamp) -> Option<Timestamp> {
+        Some(self.retrying_inline.range((now, u32::MAX)..).find(|&&(_, part)| self.is_left_inline(part))?.0)
+    }
+
+    /// Returns false if a part has ended, or another version has enqueued it.
+    fn is_left_inline(&self, part: u32) -> bool {
+        part >= self.enqueued && !self.ends.contains_key(&part)
     }
 
     /// Applies an event of a part that runs inline, and returns its end if it is final.

@@ -92,8 +92,7 @@ impl Execution {
 
     /// Returns the next time at which the backoff of an inline step ends.
     pub(in crate::workflow) fn next_inline_retry(&self) -> Option<Timestamp> {
-        let later = (self.journal.now, u32::MAX)..;
-        self.inline_steps().filter_map(|(stored, _)| Some(stored.retrying_inline.range(later.clone()).next()?.0)).min()
+        self.inline_steps().filter_map(|(stored, _)| stored.next_inline_retry(self.journal.now)).min()
     }
 
     /// Returns the new lines for the log of the task.
