@@ -40,7 +40,7 @@ pub struct PostgresStore {
     /// True once a call has found the tables.
     has_tables: Arc<AtomicBool>,
     for_transactions: Arc<operations::transactions::Cache>,
-    /// Two, so that a write that needs no lock on its queue never waits for one.
+    /// Writes that need the lock of their queue are batched separately, so that the others do not wait for it.
     writes_with_lock: Arc<Batcher<Write>>,
     writes_without_lock: Arc<Batcher<Write>>,
 }

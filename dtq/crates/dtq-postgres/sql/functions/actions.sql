@@ -184,11 +184,11 @@ BEGIN
 END $$;
 
 -- Applies an action to tasks of one queue, whose lock the caller holds. Returns the outcomes of the first ones.
--- It stops when its time is up, and before an id that it has already handled.
-CREATE FUNCTION apply_action(_ids bigint[], _action action, _seen_finished_at bigint[], _payload bytea) RETURNS jsonb[]
-LANGUAGE plpgsql AS $$
+-- It stops after the deadline, and before an id that it has already handled.
+CREATE FUNCTION apply_action(_ids bigint[], _action action, _deadline timestamptz,
+                             _seen_finished_at bigint[] DEFAULT NULL, _payload bytea DEFAULT NULL)
+RETURNS jsonb[] LANGUAGE plpgsql AS $$
 DECLARE
-    _deadline timestamptz := clock_timestamp() + time_limit() / 4;
     _task tasks;
     _index int := 0;
     _outcome jsonb;
@@ -201,9 +201,10 @@ BEGIN
         _index := _index + 1;
         EXIT WHEN array_position(_ids, _task.id) < _index AND _task.id IS NOT NULL;
         IF _index > 1 AND (_task.is_step OR _task.is_shared OR _task.workflow OR _task.ordering IS NOT NULL) THEN
-            -- The earlier actions can affect this task.
-            PERFORM save(_changed);
+            -- The earlier actions can affect this task, and may have taken long.
+            PERFORM save(_changed), delete_records(own_queue(), _purged);
             _changed := NULL;
+            _purged := NULL;
             EXIT WHEN clock_timestamp() > _deadline;
             _task := lock_task(_task.id);
         END IF;
@@ -250,8 +251,7 @@ BEGIN
         END CASE;
         _outcomes := _outcomes || coalesce(_outcome, outcome('done'));
     END LOOP;
-    PERFORM save(_changed), discard_dead_letters(_discarded);
-    PERFORM delete_records(own_queue(), _purged) WHERE _purged IS NOT NULL;
+    PERFORM save(_changed), discard_dead_letters(_discarded), delete_records(own_queue(), _purged);
     RETURN _outcomes;
 END $$;
 
@@ -277,7 +277,7 @@ BEGIN
         FROM unnest(_ids, _seen_finished_at) AS own (id, seen) LEFT JOIN task_with_id(own.id) AS task ON true;
     END IF;
 
-    _outcomes := apply_action(_ids, _action, _seen_finished_at, _payload);
+    _outcomes := apply_action(_ids, _action, clock_timestamp() + time_limit() / 4, _seen_finished_at, _payload);
     -- Unlike `count`, `sum` is NULL for no rows, and `write_audit` then writes nothing.
     PERFORM write_audit(_queue, (_request -> 'audit') || '{"action": "discard"}',
                         sum(1) FILTER (WHERE own ->> 'outcome' = 'obsolete')),

@@ -278,7 +278,7 @@ BEGIN
 END $$;
 
 -- Applies the writes of several workflows, none of which names other queues. The reply for a write is NULL if the
--- client must send it alone: the time is up, it must wait for a request, or one of its rows is locked. Waiting for that
+-- client must send it alone: the time is up, it may miss a signal, or one of its rows is locked. Waiting for that
 -- without the queue's lock could deadlock, see queues.sql.
 CREATE FUNCTION advance_all(_queue queues, _request jsonb, _attachments bytea[]) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE

@@ -4,13 +4,12 @@
 -- `event_batches`. Events get their numbers there, so a cursor misses none, although transactions commit in any order.
 -- Nothing depends on transaction ids, which a restore would change.
 
--- Records that a task has left the count `_was` and joined the count `_became`. Either may be NULL, and so may
--- `_event`.
-CREATE FUNCTION record_change(_task tasks, _event text, _was status DEFAULT NULL, _became status DEFAULT NULL,
-                              _prunable_bytes bigint DEFAULT NULL) RETURNS void LANGUAGE plpgsql AS $$
+-- Records an event or a change of the prunable bytes, without a transition.
+CREATE FUNCTION record_change(_task tasks, _event text, _prunable_bytes bigint DEFAULT NULL) RETURNS void
+LANGUAGE plpgsql AS $$
 BEGIN
-    INSERT INTO changes (queue, at, event, was, became, prunable_bytes, subjects, attempts)
-    VALUES (_task.queue, clock(), _event, _was, _became, _prunable_bytes, ARRAY[_task.public_id], ARRAY[_task.attempt]);
+    INSERT INTO changes (queue, at, event, prunable_bytes, subjects, attempts)
+    VALUES (_task.queue, clock(), _event, _prunable_bytes, ARRAY[_task.public_id], ARRAY[_task.attempt]);
 END $$;
 
 -- Returns the fields of `QueueStats` after some changes, and `prunable_bytes`.

@@ -17,7 +17,7 @@ BEGIN
     END LOOP;
 END $$;
 
-CREATE FUNCTION delete_records(_queue int, _ids bigint[]) RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION delete_records(_queue int, _ids bigint[]) RETURNS void LANGUAGE plpgsql STRICT AS $$
 BEGIN
     PERFORM leave_order(_ids), delete_details(_ids);
     -- The only counts that change are the dead letters and the prunable bytes. There is no event.

@@ -64,7 +64,8 @@ RETURN _task.status = 'waiting' AND NOT _task.workflow_started AND NOT has_expir
 CREATE FUNCTION as_ready_if_first(_task tasks) RETURNS tasks
 RETURN CASE WHEN is_follower(_task) AND is_first(_task) THEN as_ready(_task) ELSE _task END;
 
--- Removes tasks of one queue from their orders, and makes the tasks ready that are now first.
+-- Removes tasks of one queue from their orders, and makes the tasks ready that are now first. `is_first` has nothing
+-- to add for them, because a task with an order has no unique key, or one that merges calls.
 CREATE FUNCTION leave_order(_ids bigint[]) RETURNS void LANGUAGE plpgsql STRICT AS $$
 DECLARE
     _firsts bigint[];

@@ -69,7 +69,8 @@ BEGIN
 END $$;
 
 -- Locks tasks, and returns a row for each id, in which all fields are NULL if there is no such task. The payloads and
--- the results are left out, because they can be large, and no transition of a task needs its previous ones.
+-- the results are left out, because they can be large. So a finished task that is saved loses its result, which only a
+-- requeue may do.
 CREATE FUNCTION lock_tasks(_ids bigint[]) RETURNS tasks[] LANGUAGE plpgsql AS $$
 DECLARE
     _task tasks;

@@ -198,10 +198,9 @@ DECLARE
     _is_for_group boolean := _request.task IS NULL AND _request.group_name IS NOT NULL;
     _ids bigint[] := CASE WHEN _is_for_group THEN group_targets(_queue, _request)
                           ELSE named_targets(_queue, _request) END;
-    _id bigint;
     _task tasks;
-    _outcome jsonb;
-    _applied bigint := 0;
+    _outcomes jsonb[];
+    _applied bigint;
     _refused text[];
 BEGIN
     IF _request.kind = 'signal' AND _ids = '{}' THEN
@@ -211,14 +210,24 @@ BEGIN
                             coalesce(_request.task, _request.unique_key)))
         WHERE _ids = '{}';
     END IF;
-    _action.delay_ms := _action.delay_ms - age_of(_request.called_at);
-    FOREACH _id IN ARRAY _ids LOOP
-        -- A request that was set aside must not reach a later task with its key.
-        CONTINUE WHEN _id > _request.position AND _request.task IS NULL;
-        _task := lock_task(_id);
+    -- A request that was set aside must not reach a later task with its key.
+    _ids := ARRAY(SELECT id FROM unnest(_ids) WITH ORDINALITY AS own (id)
+                  WHERE (id > _request.position AND _request.task IS NULL) IS NOT TRUE
+                  GROUP BY id ORDER BY min(ordinality));
+    IF _request.kind IN ('cancel', 'change') THEN
+        _action.delay_ms := _action.delay_ms - age_of(_request.called_at);
+        _outcomes := apply_action(_ids, _action, CASE WHEN _is_for_group THEN _deadline END);
+        SELECT count(*) FILTER (WHERE own ->> 'outcome' IN ('done', 'requested')),
+               array_agg(format('%s (%s)', (SELECT public_id FROM tasks WHERE id = _ids[ordinality]),
+                                coalesce(own ->> 'other', own ->> 'outcome')))
+                   FILTER (WHERE own ->> 'outcome' IN ('unchangeable', 'protected', 'too_late'))
+        INTO _applied, _refused FROM unnest(_outcomes) WITH ORDINALITY AS outcomes (own);
+    ELSIF _ids <> '{}' THEN
+        -- A completion or a signal has one task.
+        _task := lock_task(_ids[1]);
         IF _request.kind = 'complete' THEN
             PERFORM finish_if_completed(_task);
-        ELSIF _request.kind = 'signal' THEN
+        ELSE
             IF NOT accepts_signals(_task) THEN
                 PERFORM warn(format('workflow %s ended before a transaction committed its signal, which stays unread',
                                     _task.public_id));
@@ -227,18 +236,9 @@ BEGIN
             PERFORM append_signal(_task, _request.payload) WHERE accepts_signals(_task) OR _task.workflow_started;
             -- It races against timers with the time of its commit.
             UPDATE history SET at = time_of(_request.committed_at)
-            WHERE FOUND AND task = _id AND position = (SELECT max(position) FROM history WHERE task = _id);
-        ELSE
-            _outcome := (apply_action(ARRAY[_id], _action, _seen_finished_at => NULL, _payload => NULL))[1];
+            WHERE FOUND AND task = _task.id AND position = (SELECT max(position) FROM history WHERE task = _task.id);
         END IF;
-        IF _outcome ->> 'outcome' IN ('done', 'requested') THEN
-            _applied := _applied + 1;
-        ELSIF _outcome ->> 'outcome' IN ('unchangeable', 'protected', 'too_late') THEN
-            _refused := _refused
-                || format('%s (%s)', _task.public_id, coalesce(_outcome ->> 'other', _outcome ->> 'outcome'));
-        END IF;
-        EXIT WHEN _is_for_group AND clock_timestamp() > _deadline;
-    END LOOP;
+    END IF;
 
     IF _refused IS NOT NULL THEN
         _audit := _audit || jsonb_build_object(
@@ -247,8 +247,8 @@ BEGIN
     IF _applied > 0 OR _refused IS NOT NULL THEN
         PERFORM write_audit(_queue, _audit, _applied);
     END IF;
-    IF cardinality(_ids) = batch_size() OR _id <> _ids[cardinality(_ids)] THEN
-        UPDATE requests SET cursor = _id WHERE number = _number;
+    IF cardinality(_ids) = batch_size() OR cardinality(_outcomes) < cardinality(_ids) THEN
+        UPDATE requests SET cursor = _ids[cardinality(_outcomes)] WHERE number = _number;
         RETURN false;
     END IF;
     DELETE FROM requests WHERE number = _number;

@@ -19,7 +19,8 @@ RETURN CASE
 -- payload, `has_checkpoint` and the flags of steps and workflows are updated directly instead.
 --
 -- `_was` has the previous status of each task, or NULL if the task has not moved: its status, its position and its due
--- time are the same. `_left` has the lanes that tasks have left.
+-- time are the same. It has the order of `_tasks`, because each of them has a row. `_left` has the lanes that tasks
+-- have left.
 CREATE FUNCTION write_rows(_tasks tasks[], OUT _was status[], OUT _left lane[]) LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
@@ -155,8 +156,7 @@ BEGIN
             CONTINUE;
         END IF;
 
-        -- Claims of tasks start what is queued apart from resumptions, and promote what waits apart from workflows that
-        -- have started.
+        -- Wake the claims of tasks, unless this is a resumption or a started workflow that waits.
         _has_work := _has_work OR _task.level >= suspect_level()
                      OR (_task.status < 'queued' AND NOT _task.workflow_started);
         IF takes_turns(_task.group_name, _task.level) THEN

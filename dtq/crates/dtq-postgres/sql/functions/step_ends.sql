@@ -42,15 +42,15 @@ DECLARE
     _own record;
 BEGIN
     FOR _own IN
-        SELECT (step).workflow_queue AS queue, array_agg((step).workflow) AS workflows,
-               array_agg((step).number) AS numbers,
+        SELECT (step).workflow_queue AS queue, array_agg((step).workflow ORDER BY ordinality) AS workflows,
+               array_agg((step).number ORDER BY ordinality) AS numbers,
                array_agg((step).workflow)
                    FILTER (WHERE (step).is_pivot AND (status = 'succeeded' OR stage = 'committed')) AS committed,
                array_agg(format('{"step":{"number":%s,"part":%s,"task":%s,"shared":%s,%s"status":"%s","value":%s}}',
                                 (step).number, coalesce((step).part::text, 'null'), coalesce(to_json(task), 'null'),
-                                (step).is_shared::text, '"stage":"' || stage || '",', status, value)) AS entries
-        FROM (SELECT * FROM unnest(_ends) WITH ORDINALITY ORDER BY (step).workflow_queue, ordinality) AS in_order
-        GROUP BY 1
+                                (step).is_shared::text, '"stage":"' || stage || '",', status, value)
+                         ORDER BY ordinality) AS entries
+        FROM unnest(_ends) WITH ORDINALITY GROUP BY 1
     LOOP
         CONTINUE WHEN NOT also_lock(_own.queue);
         PERFORM FROM workflows WHERE task = ANY (_own.workflows) FOR NO KEY UPDATE;

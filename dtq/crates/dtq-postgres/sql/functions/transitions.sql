@@ -149,7 +149,8 @@ BEGIN
     _task.failing_since := NULL;
     _task.delete_at := _task.finished_at + millis(_task.retention_ms);
     IF _status = 'dead_lettered' THEN
-        -- Each dead letter must have a later place than those that are stored, whether they expire or not.
+        -- Each dead letter must have a later place than those that are stored, whether they expire or not. Those
+        -- of one set may share a place, and are then listed by their ids.
         SELECT max(dead_letter_place(delete_at)) INTO _latest_deletion
         FROM unnest(ARRAY[timestamptz 'epoch' + lasting_offset(), 'infinity']) AS bound, LATERAL (
             SELECT delete_at FROM tasks WHERE queue = _task.queue AND status = 'dead_lettered' AND delete_at < bound

@@ -1,6 +1,7 @@
 //! Sends the writes of workflows. Small ones that are made at the same time share a call, see `advance_all`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use dtq_core::store::Result;
@@ -9,6 +10,7 @@ use dtq_core::types::QueueName;
 use serde_json::Value;
 
 use crate::PostgresStore;
+use crate::call::Call;
 use crate::json::object;
 
 /// The most attachments and bytes of a write that shares a call. They keep a whole batch short.
@@ -35,16 +37,16 @@ impl Write {
                 return Ok(is_applied);
             }
         }
-        self.send_alone(store).await
+        self.call(store).send().await
     }
 
     fn locks(&self) -> bool {
         self.request["locks"] == true
     }
 
-    async fn send_alone(&self, store: &PostgresStore) -> Result<bool> {
+    fn call(&self, store: &PostgresStore) -> Call {
         let call = store.call("advance", Value::clone(&self.request)).in_queue(&self.queue);
-        call.attach(self.attachments.iter().map(Option::as_ref)).send().await
+        call.attach(self.attachments.iter().map(Option::as_ref))
     }
 }
 
@@ -54,10 +56,11 @@ impl Batchable for Write {
     /// `None` if the write must be sent alone.
     type Reply = Option<bool>;
 
+    /// Does not repeat a call that must wait for requests, because they may concern only one of the workflows.
     async fn send(store: &PostgresStore, writes: Vec<Self>) -> Result<Vec<Option<bool>>> {
         let first = match &writes[..] {
             [] => return Ok(Vec::new()),
-            [only] => return Ok(vec![Some(only.send_alone(store).await?)]),
+            [only] => return Ok(vec![only.call(store).send_within(Duration::ZERO).await?.map(|(reply, _)| reply)]),
             [first, ..] => first,
         };
         let request = object! {
@@ -66,10 +69,12 @@ impl Batchable for Write {
             "attachment_counts": Vec::from_iter(writes.iter().map(|write| write.attachments.len())),
         };
         let attachments = writes.iter().flat_map(|write| &write.attachments).map(Option::as_ref);
-        match store.call("advance", request).in_queue(&first.queue).attach(attachments).send().await {
-            // One workflow must not fail the others.
-            Err(error) if error.is_call_specific() => Ok(vec![None; writes.len()]),
-            replies => replies,
+        let call = store.call("advance", request).in_queue(&first.queue).attach(attachments);
+        match call.send_within(Duration::ZERO).await {
+            Ok(Some((replies, _))) => Ok(replies),
+            Err(error) if !error.is_call_specific() => Err(error),
+            // One workflow must neither delay nor fail the others.
+            Ok(None) | Err(_) => Ok(vec![None; writes.len()]),
         }
     }
 }
