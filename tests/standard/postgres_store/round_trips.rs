@@ -5,10 +5,13 @@ use std::sync::atomic::Ordering;
 
 use dtq::PostgresOptions;
 use dtq::store::postgres::CallCounts;
-use dtq::store::{AdvanceRequest, BATCH, Settlement, Transition};
+use dtq::store::{
+    AdvanceRequest, BATCH, BeginOnceRequest, EndOnceRequest, OnceState, Settlement, SignalOutcome, SignalRequest,
+    Transition,
+};
 use dtq::types::{Delivery, NewTask, WorkflowStep};
-use dtq_tests::workflow_requests::first_advance;
-use dtq_tests::{World, claim_request, failure, task};
+use dtq_tests::workflow_requests::{first_advance, json};
+use dtq_tests::{TIMEOUT, World, claim_request, failure, task, unknown_id};
 use futures_util::future::{join_all, try_join_all, try_join3};
 
 use super::KINDS;
@@ -71,11 +74,11 @@ async fn first_writes(w: &World, count: usize, has_step: bool) -> Vec<AdvanceReq
     w.claim(count).await.into_iter().map(write).collect()
 }
 
-/// Keeps the first of some writes in flight until all have been made.
-async fn together<T>(w: &World, writes: impl Future<Output = T>) -> T {
+/// Keeps the first of some calls in flight until all have been made.
+async fn together<T>(w: &World, calls: impl Future<Output = T>) -> T {
     let blocker = w.schema().unwrap().session();
-    blocker.run("BEGIN; LOCK history");
-    tokio::join!(biased; writes, async { blocker.run("COMMIT") }).0
+    blocker.run("BEGIN; LOCK history, once");
+    tokio::join!(biased; calls, async { blocker.run("COMMIT") }).0
 }
 
 #[tokio::test]
@@ -112,4 +115,41 @@ async fn a_write_that_is_locked_or_rejected_affects_no_other_in_its_statement() 
     writes[1].read.position = usize::MAX;
     let replies = together(&w, join_all(writes.into_iter().map(|write| store.advance(write)))).await;
     assert!(matches!(replies[..], [Ok(true), Err(_), Ok(true)]), "{replies:?}");
+}
+
+#[tokio::test]
+async fn simultaneous_signals_and_calls_of_once_share_a_statement() {
+    let (w, statements) = counted().await;
+    let store = w.store();
+    let ids = w.enqueue_many(4, || task("flow").workflow()).await;
+    let leases = Vec::from_iter(w.claim(4).await.into_iter().map(|delivery| delivery.lease));
+    let begin = |(index, key): (usize, &str)| {
+        store.begin_once(BeginOnceRequest {
+            lease: leases[index].clone(),
+            key: key.into(),
+            aliases: Vec::new(),
+            run: 1,
+        })
+    };
+    let end = |(index, key): (usize, &'static str)| {
+        let done = Some((key.into(), TIMEOUT));
+        store.end_once(EndOnceRequest { lease: leases[index].clone(), key: key.into(), run: 1, done })
+    };
+    let keys = [(0, "a"), (1, "b"), (2, "c"), (3, "b")];
+    statements();
+
+    let states = together(&w, try_join_all(keys.map(begin))).await.unwrap();
+    assert_eq!(states, [OnceState::Begun, OnceState::Begun, OnceState::Begun, OnceState::Busy]);
+    assert_eq!(together(&w, try_join_all(keys.map(end))).await.unwrap(), [true, true, true, false]);
+    assert_eq!(statements(), 4);
+    let states = together(&w, try_join_all(keys.map(begin))).await.unwrap();
+    assert_eq!(states, keys.map(|(_, key)| OnceState::Done(key.into())));
+
+    statements();
+    let signal =
+        |workflow| store.signal(SignalRequest { workflow, id: "1".into(), name: "go".into(), value: json("1") });
+    let outcomes =
+        together(&w, try_join_all(ids.into_iter().chain([unknown_id("default")]).map(signal))).await.unwrap();
+    assert!(outcomes[..4].iter().all(|outcome| *outcome == SignalOutcome::Stored), "{outcomes:?}");
+    assert_eq!((&outcomes[4], statements()), (&SignalOutcome::NotFound, 2));
 }

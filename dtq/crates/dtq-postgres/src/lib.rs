@@ -11,6 +11,7 @@ mod migration;
 mod notifications;
 mod operations;
 mod schema;
+mod sharing;
 mod subject;
 
 use std::sync::Arc;
@@ -20,10 +21,9 @@ use connection::io_thread::IoThread;
 pub use connection::options::{CallCounts, PostgresOptions};
 use connection::pool::Pool;
 use connection::url::Target;
-use dtq_core::store::batching::Batcher;
 use dtq_core::store::{Result, StoreError, StoreKind, StoreLocation};
 use notifications::Notifications;
-use operations::writes::Write;
+use sharing::Batchers;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -40,9 +40,7 @@ pub struct PostgresStore {
     /// True once a call has found the tables.
     has_tables: Arc<AtomicBool>,
     for_transactions: Arc<operations::transactions::Cache>,
-    /// Writes that need the lock of their queue are batched separately, so that the others do not wait for it.
-    writes_with_lock: Arc<Batcher<Write>>,
-    writes_without_lock: Arc<Batcher<Write>>,
+    batchers: Batchers,
 }
 
 impl PostgresStore {
@@ -67,8 +65,7 @@ impl PostgresStore {
             has_remote_locks: true,
         };
         Ok(Self {
-            writes_with_lock: Batcher::new(&location),
-            writes_without_lock: Batcher::new(&location),
+            batchers: Batchers::new(&location),
             location: Arc::new(location),
             target,
             pool,

@@ -33,8 +33,8 @@ macro_rules! functions {
 const FUNCTIONS: &str = functions! {
     contracts basics chores bounds queues notifications changes gates turns transitions save history step_ends order
     keys enqueue merging schedules outbox clock_changes settle reclaim selection suspects claim resumptions cleanup
-    attempts cancellation actions advance overrides manifests registry requests transactions arguments interface inspect
-    repair import probe entry_points
+    attempts cancellation actions advance sharing overrides manifests registry requests transactions arguments interface
+    inspect repair import probe entry_points
 };
 
 /// A queue outruns its statistics, so the planner is left only index scans and nested loops. The settings end with the

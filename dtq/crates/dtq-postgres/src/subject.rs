@@ -4,8 +4,7 @@ use dtq_core::types::TaskId;
 use serde_json::Value;
 
 /// The fields in which a request lists a batch of tasks or schedules.
-const BATCHES: [&str; 9] =
-    ["calls", "targets", "settlements", "leases", "attempts", "queries", "runs", "schedules", "batch"];
+const BATCHES: [&str; 8] = ["calls", "targets", "settlements", "leases", "attempts", "queries", "runs", "schedules"];
 
 /// Names the first item of a request. One statement handles a whole batch, so the server does not say which of several
 /// has caused an error.

@@ -276,30 +276,3 @@ BEGIN
     END IF;
     RETURN true;
 END $$;
-
--- Applies the writes of several workflows, none of which names other queues. The reply for a write is NULL if the
--- client must send it alone: the time is up, it may miss a signal, or one of its rows is locked. Waiting for that
--- without the queue's lock could deadlock, see queues.sql.
-CREATE FUNCTION advance_all(_queue queues, _request jsonb, _attachments bytea[]) RETURNS json LANGUAGE plpgsql AS $$
-DECLARE
-    _deadline timestamptz := clock_timestamp() + time_limit() / 16;
-    _locks boolean := _request -> 'locks';
-    _own record;
-    _first int := 1;
-    _replies boolean[];
-BEGIN
-    FOR _own IN
-        SELECT write, (_request -> 'attachment_counts' -> ordinality::int - 1)::int AS attachments,
-               _locks OR (
-                   (write -> 'writes' <> '0'
-                    OR (SELECT true FROM tasks WHERE id = id_of(write ->> 'id') FOR NO KEY UPDATE SKIP LOCKED))
-                   AND ((SELECT true FROM workflows WHERE task = id_of(write ->> 'id') FOR NO KEY UPDATE SKIP LOCKED)
-                        OR (SELECT true FROM workflows WHERE task = id_of(write ->> 'id')) IS NULL)) AS may_write
-        FROM jsonb_array_elements(_request -> 'batch') WITH ORDINALITY AS own (write)
-    LOOP
-        _replies := _replies || CASE WHEN _own.may_write AND clock_timestamp() < _deadline
-            THEN advance(_queue, _own.write, _attachments[_first:_first + _own.attachments - 1]) END;
-        _first := _first + _own.attachments;
-    END LOOP;
-    RETURN to_json(_replies);
-END $$;

@@ -55,6 +55,7 @@ FOR _operation IN SELECT * FROM (VALUES
     ('claim_resumptions', _own, $$
         SELECT * INTO body, attachments FROM claim_resumptions(_queue, _request, _events_to_keep, _has_requests_left);
         must_wait := body IS NULL $$),
+    ('batch', _own, $$ body := apply_batch(_queue, _request, _attachments) $$),
     ('next_work', _none, $$ body := next_work(_request) $$),
     ('renew', _none, $$ body := renew(_request) $$),
     ('may_start', _own, $$ body := may_start(_request -> 'attempts') $$),
@@ -71,8 +72,7 @@ FOR _operation IN SELECT * FROM (VALUES
 
     ('history', _own, $$ SELECT * INTO body, attachments FROM read_history(_request, clock()) $$),
     ('advance', _with_steps, $$
-        body := CASE WHEN _request ? 'batch' THEN advance_all(_queue, _request, _attachments)
-                     ELSE to_json(advance(_queue, _request, _attachments)) END;
+        body := advance(_queue, _request, _attachments);
         must_wait := body IS NULL $$),
     ('signal', _own, $$ body := send_signal(lock_queue(_queue.id), _request, _attachments[1]) $$),
     ('unfinished_steps', _none, $$ body := unfinished_steps(_request) $$),

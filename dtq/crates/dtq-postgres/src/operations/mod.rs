@@ -11,7 +11,6 @@ mod steps;
 mod tasks;
 pub(crate) mod transactions;
 mod wait;
-pub(crate) mod writes;
 
 use std::sync::Arc;
 
@@ -24,6 +23,7 @@ use serde_json::Value;
 
 use crate::PostgresStore;
 use crate::json::{Time, object};
+use crate::sharing::SharedCall;
 
 const SETTINGS: [&str; 4] = ["fsync", "synchronous_commit", "synchronous_standby_names", "max_connections"];
 
@@ -93,6 +93,13 @@ impl Store for PostgresStore {
 #[async_trait]
 impl Transport for PostgresStore {
     async fn send(&self, Request { operation, label, queue, fields, attachments, .. }: Request) -> Result<Reply> {
+        let address = self.location.address.clone();
+        if let ("begin_once" | "end_once" | "signal", Some(queue)) = (operation, queue.clone()) {
+            let attachments = attachments.into_iter().map(Some).collect();
+            let call = SharedCall { operation, queue, request: Value::from(fields).into(), attachments };
+            let (body, attachments) = call.send(self).await?;
+            return Ok(Reply { label, address, body, attachments });
+        }
         let mut call = self.call(operation, fields).labelled(label).attach(attachments.iter().map(Some));
         if let Some(queue) = &queue {
             call = call.in_queue(queue);
@@ -101,7 +108,7 @@ impl Transport for PostgresStore {
         if operation == "heartbeat" {
             self.notifications.set_peers(&body["peers"]);
         }
-        Ok(Reply { label, address: self.location.address.clone(), body, attachments: attachments.rest() })
+        Ok(Reply { label, address, body, attachments: attachments.rest() })
     }
 
     fn encode_lease(&self, lease: &Lease) -> Option<Value> {

@@ -11,9 +11,9 @@ use serde_json::Value;
 use super::claim::{concerns_others, lease_json};
 use super::enqueue::{call_json, fingerprint, has_key_or_order};
 use super::settle::settlement_json;
-use super::writes::Write;
 use crate::PostgresStore;
 use crate::json::{bigint, merge, object};
+use crate::sharing::SharedCall;
 
 #[derive(Serialize, Deserialize)]
 struct UnfinishedStep {
@@ -67,12 +67,13 @@ impl PostgresStore {
                 tasks.chunk_by(|one, next| one.queue == next.queue && is_plain_step(one) && is_plain_step(next));
             object! { "batches": Value::from_iter(batches.map(batch_json)) }
         };
-        let write = Write {
+        let call = SharedCall {
+            operation: "advance",
             queue: lease.task_id.queue().clone(),
             request: merge(request, changes).into(),
             attachments: [arguments.cloned()].into_iter().chain(attachments.into_iter().map(Some)).collect(),
         };
-        write.apply(self).await
+        Ok(call.send(self).await?.0 == true)
     }
 }
 
