@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use dtq::__private::{Fields, Payload, current_flow};
 use dtq::store::{Claim, HistoryCursor};
+use dtq::types::event::EventKind;
 use dtq::types::limits::LimitChanges;
 use dtq::{AttemptOutcome, TaskDef, Update};
 use dtq_tests::claim_request;
@@ -346,7 +347,10 @@ async fn a_workflow_that_waits_for_a_slot_keeps_its_timers_signals_timeout_and_t
     fixture.reaches(&late, Status::DeadLettered).await;
     eventually("it has ticked", async || (stored_history(w, &ticking).await.0 == 3).then_some(())).await;
     fixture.reaches(&ticking, Status::Queued).await;
-    // It has gone to the end again. Further events must wait, so it stays before this task.
+    // It has gone to the end again. Further events must wait, so its next start is the one with a slot.
+    let starts =
+        async || w.events_of(ticking.id()).await.into_iter().filter(|kind| *kind == EventKind::Started).count();
+    let starts_before = starts().await;
     w.advance(Duration::from_secs(30));
     let last = step_note::enqueue("last".into()).on(&fixture.client).await.unwrap();
     ticking.signal(Signal::<()>::new("other"), ()).await.unwrap();
@@ -354,7 +358,8 @@ async fn a_workflow_that_waits_for_a_slot_keeps_its_timers_signals_timeout_and_t
     fixture.probe.open(1);
     assert_eq!(ticking.result(TIMEOUT).await.unwrap(), "step");
     last.result(TIMEOUT).await.unwrap();
-    assert_eq!(fixture.probe.notes(), ["occupies", "later", "step", "last"]);
+    assert_eq!(starts().await, starts_before + 1);
+    assert_eq!(fixture.probe.notes()[3..], ["last"]);
     worker.stop().await;
 }
 

@@ -1,8 +1,9 @@
 //! Steps, timers and the rules for a workflow function.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Mutex;
 
+use dtq::types::event::EventKind;
 use dtq_tests::drains;
 use futures_util::future::join_all;
 
@@ -48,6 +49,30 @@ async fn many_steps_return_their_results_in_order(w: &World) {
     assert_eq!(handle.result(TIMEOUT).await.unwrap(), 300);
     assert_eq!(fixture.probe.notes().len(), 300);
     worker.stop().await;
+}
+
+async fn steps_do_not_wait_for_a_backlog_of_workflows(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let workflows = flow_many::enqueue_many([5; 200]).on(&fixture.client).await.unwrap();
+    let worker = fixture.worker_with(WorkerFixture::config().concurrency(1)).await;
+    workflows[0].result(TIMEOUT).await.unwrap();
+    worker.stop().await;
+
+    let events = w.events(&[queue("default")]).await;
+    let started = events.into_iter().filter(|event| event.kind == EventKind::Started).filter_map(|event| event.task);
+    let mut steps = 0;
+    let mut begun = HashSet::new();
+    for id in started {
+        if workflows.iter().any(|workflow| *workflow.id() == id) {
+            begun.insert(id);
+        } else {
+            steps += 1;
+        }
+        if steps == 5 {
+            break;
+        }
+    }
+    assert!(begun.len() < 20, "{} workflows began before the fifth step", begun.len());
 }
 
 #[dtq::task]
@@ -363,6 +388,7 @@ on_all_stores! {
     a_chain_passes_results_on_and_calls_each_step_once,
     parallel_steps_all_end,
     many_steps_return_their_results_in_order,
+    steps_do_not_wait_for_a_backlog_of_workflows,
     a_failed_step_returns_its_error_and_is_no_dead_letter,
     a_time_counts_from_the_call_however_long_the_workflow_was_queued,
     a_workflow_gets_each_end_of_a_step,

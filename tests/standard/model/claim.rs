@@ -164,8 +164,8 @@ impl Model {
         ready
     }
 
-    /// True when these tasks are ready and ordered by priority. Tasks of one priority that were ready when they were
-    /// enqueued must be in that order.
+    /// True when these tasks are ready and ordered by priority. The steps of one priority that were ready when they
+    /// were enqueued must be in that order, and so must its other tasks.
     fn is_fair(&self, chosen: &[usize], ready: &[usize]) -> bool {
         let mut distinct = chosen.to_vec();
         distinct.sort_unstable();
@@ -178,7 +178,9 @@ impl Model {
         order.extend(ready.iter().filter(|number| !chosen.contains(number)));
         let in_bands = order.is_sorted_by_key(|&number| self.rank(number).0);
         order.retain(|&number| self.rank(number).1.is_some());
-        in_bands && order.is_sorted_by_key(|&number| self.rank(number))
+        let is_step = |&number: &usize| self.tasks[number].as_ref().is_some_and(|task| task.parent.is_some());
+        let (steps, others): (Vec<_>, Vec<_>) = order.into_iter().partition(is_step);
+        in_bands && [steps, others].iter().all(|kind| kind.is_sorted_by_key(|&number| self.rank(number)))
     }
 
     /// Its priority, and its place there if the order is defined.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dtq::store::{AdvanceRequest, Claim, ClaimKind, DeclaredLimits, Settlement, Transition, WaitRequest};
 use dtq::types::limits::GroupLimits;
-use dtq::types::{Delivery, NewTask, Status};
+use dtq::types::{Delivery, NewTask, Status, WorkflowStep};
 use dtq_tests::workflow_requests::{first_advance, json};
 use dtq_tests::{DEFAULT, RedisServer, TaskBuilder, World, claim_request, failure, queue, task};
 
@@ -213,4 +213,20 @@ async fn a_workflow_ends_and_is_pruned_without_a_read_of_its_history() {
     let (pruned, prune) = counted(&w, w.client().queue(DEFAULT).prune(0, "")).await;
     assert_eq!(pruned.unwrap().freed_bytes / 10_000, 10);
     assert!(!settle.each.contains_key("lrange") && prune.each.contains_key("unlink"), "{settle:?} {prune:?}");
+}
+
+/// Steps are parked, so that they can overtake other tasks. That costs commands for each call, but none for each step.
+#[tokio::test]
+async fn steps_are_claimed_with_a_fixed_number_of_commands() {
+    for count in [1, 128] {
+        let w = settled_in().await;
+        let workflow = w.running(task("workflow")).await.lease;
+        let mut steps = batch(count, forgotten);
+        for (step, number) in steps.iter_mut().zip(0..) {
+            step.step = Some(WorkflowStep::new(workflow.task_id.clone(), number));
+        }
+        assert!(w.store().advance(first_advance(&workflow, steps)).await.unwrap());
+        let (claimed, claim) = counted(&w, w.claim(BATCH)).await;
+        assert!(claimed.len() == count && claim.called <= 23, "{claim:?}");
+    }
 }

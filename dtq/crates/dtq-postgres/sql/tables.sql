@@ -90,8 +90,8 @@ CREATE TABLE IF NOT EXISTS claim_states (
     rate_used_to   timestamptz,                  -- see gates.sql
     rate_used_at   timestamptz,
     rate_interval  bigint,
-    groups_second  int[] NOT NULL DEFAULT '{}',  -- the levels at which the next claim begins with the tasks
-                                                 -- without a group
+    groups_second  int[] NOT NULL DEFAULT '{}',  -- the levels whose groups or begun work go second in the next
+                                                 -- claim
     suspects_after bigint NOT NULL DEFAULT 0     -- the position at which the search for a suspect continues
 ) WITH (fillfactor = 20);
 
@@ -129,7 +129,7 @@ CREATE TABLE IF NOT EXISTS tasks (
     timer_at         timestamptz,  -- when a claim must promote it, or let it expire
     position         bigint,       -- of a queued task within its level
     level            int,          -- -3 and -2: resumptions; -1: suspects; 0: before all priorities; 1 to 10:
-                                   -- the priorities 9 to 0
+                                   -- the priorities 9 to 0; 11 to 20: their begun work
     priority         priority NOT NULL,
 
     -- While it runs.

@@ -19,7 +19,7 @@ use crate::operations::pruning::hash_of_pruned;
 use crate::operations::task_keys::{Kind, MERGED, UNTIL_PERIOD_ENDS};
 use crate::schema::{self, VERSION};
 use crate::task_format::{
-    CANCELLED, NO_WORKER, PARKED, RESUMED, SEQUENCE_BITS, SEQUENCE_MASK, TaskFlags, queue_name, status_code, status_of,
+    BEGUN, CANCELLED, NO_WORKER, PARKED, RESUMED, SEQUENCE_BITS, TaskFlags, queue_name, status_code, status_of,
 };
 use crate::transaction::queue_row::FIRST_SEQUENCE;
 
@@ -174,7 +174,7 @@ fn parameter(name: &str) -> JobResult<i64> {
         "CANCELLED" => CANCELLED,
         "RESUMED" => RESUMED,
         "SEQUENCE_BITS" => SEQUENCE_BITS.into(),
-        "SEQUENCE_MASK" => SEQUENCE_MASK,
+        "BEGUN" => BEGUN,
         "FIRST_SEQUENCE" => FIRST_SEQUENCE,
         _ => return Err(JobError::Data(format!("the export has the unknown parameter {name}"))),
     })

@@ -74,9 +74,10 @@ SELECT seq AS id, queue,
        has_due_time AND wait_ms IS NULL AS due_is_absolute,
        -- The place of a queued task. Only SQLite's numbers begin at FIRST_SEQUENCE. Levels 0 to 10 are the same as the
        -- ranks.
-       iif(status = :queued, (key & :SEQUENCE_MASK) - :FIRST_SEQUENCE, NULL) AS position,
+       iif(status = :queued, key % :BEGUN - :FIRST_SEQUENCE, NULL) AS position,
        CASE WHEN status <> :queued THEN NULL WHEN flags & :SUSPECT THEN -1
-            WHEN key >= :RESUMED THEN -2 WHEN key >= :CANCELLED THEN -3 ELSE rank END AS level,
+            WHEN key >= :RESUMED THEN -2 WHEN key >= :CANCELLED THEN -3 WHEN key & :BEGUN THEN rank + 10
+            ELSE rank END AS level,
        -- The lease of a running task. `wait_ms` has its length only after the first renewal.
        iif(status = :running, token - :FIRST_SEQUENCE, NULL) AS lease, iif(status = :running, key, NULL) AS lease_until,
        iif(status = :running, coalesce(wait_ms, key - started_at), NULL) AS lease_ms,

@@ -16,7 +16,8 @@
 //! | finished | the end of the retention |
 //! | queued | the task's *place* in the order of starts, possibly with the [`PARKED`] bit |
 //!
-//! A place is `rank << SEQUENCE_BITS | sequence`, where `sequence` is a counter of the queue. Lower places start first.
+//! A place is `rank << SEQUENCE_BITS | sequence`, where `sequence` is a counter of the queue. Lower places start first,
+//! except that those with the [`BEGUN`] bit share the starts with the rest of their rank.
 //!
 //! | rank | queued tasks |
 //! |---|---|
@@ -448,10 +449,16 @@ impl Head {
         LocalId { seq: self.seq, priority: self.first_priority, enqueued_at: self.enqueued_at }
     }
 
+    /// Returns the place at the end of the task's priority, or of the begun work there.
+    pub(crate) fn last_place(&self, sequence: i64) -> i64 {
+        let is_begun = self.flags.intersects(TaskFlags::STEP | TaskFlags::STARTED) && !self.flags.has_group();
+        place(self.priority, if is_begun { BEGUN | sequence } else { sequence })
+    }
+
     /// Returns the key with which the task becomes ready again, behind all tasks of its kind.
     pub(crate) fn ready_key(&self, sequence: i64) -> i64 {
         if !self.flags.is_started_workflow() {
-            place(self.priority, sequence)
+            self.last_place(sequence)
         } else if self.cancel_reason.is_some() {
             CANCELLED | sequence
         } else {
@@ -711,6 +718,9 @@ pub(crate) fn delivery(id: TaskId, head: &Head, body: Body, payload: Bytes, gran
 
 /// The width of the number in a place.
 pub(crate) const SEQUENCE_BITS: u32 = 42;
+
+/// The highest bit of that number. It marks begun work, see `TaskStore::claim`.
+pub(crate) const BEGUN: i64 = 1 << (SEQUENCE_BITS - 1);
 
 /// The rank of priority 0. Higher priorities have lower ranks.
 const LOWEST_PRIORITY_RANK: u8 = 10;

@@ -1,5 +1,6 @@
 //! Which tasks a claim delivers, and how a worker waits for them.
 
+mod begun_work;
 mod may_start;
 mod next_work;
 mod order;

@@ -109,13 +109,12 @@ async fn signal(w: &World, workflow: &Delivery) {
     assert_eq!(w.store().signal(request).await.unwrap(), SignalOutcome::Stored);
 }
 
-async fn a_workflow_that_yields_waits_behind_the_other_tasks(w: &World) {
+async fn a_workflow_that_yields_shares_the_starts_with_the_other_tasks(w: &World) {
     let workflow = started_workflow(w).await;
-    let other = w.enqueue(task("a")).await;
+    w.enqueue_many(5, || task("a")).await;
     w.settle_to(&workflow, suspension(YIELD, Some(w.now().plus(LEASE / 2))), Status::Queued).await;
     assert!(resumptions(w).await.is_empty());
-    assert_eq!(w.claim_one().await.lease.task_id, other);
-    let again = w.claim_one().await;
+    let again = w.claim(2).await.into_iter().find(|delivery| delivery.task != "a").unwrap();
     assert_eq!((&again.lease.task_id, again.lease.attempt, again.reclaimed), (&workflow.lease.task_id, 1, false));
 
     // Its timer no longer applies.
@@ -266,7 +265,7 @@ on_all_stores! {
     a_step_that_ends_in_the_same_batch_as_the_suspension_resumes_its_workflow,
     a_write_and_its_suspension_have_the_same_effect_in_one_call_or_two,
     a_delivered_history_equals_the_stored_one,
-    a_workflow_that_yields_waits_behind_the_other_tasks,
+    a_workflow_that_yields_shares_the_starts_with_the_other_tasks,
     a_workflow_that_yields_can_ignore_signals_but_not_a_cancellation,
     a_timer_resumes_a_workflow_that_has_yielded_or_backs_off,
     a_signal_or_a_cancellation_resumes_a_workflow_before_or_after_any_suspension,

@@ -79,7 +79,7 @@ pub trait SearchStore: TaskStore {
 
     /// Lists the tasks that have one queue and status. The order, which can be reversed, is:
     ///
-    /// - queued: highest priority first, then oldest first
+    /// - queued: highest priority first, then oldest first; SQLite lists the begun work of a priority last
     /// - running: enqueued or claimed first, depending on the store
     /// - delayed, retrying, waiting: due first
     /// - dead letters, without the discarded ones: failed first

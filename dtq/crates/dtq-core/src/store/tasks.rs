@@ -72,6 +72,10 @@ pub trait TaskStore: Send + Sync {
     /// a time. A batch may take several claims to fill. If tasks with and without a group are ready, each kind gets
     /// half of the starts. Reclaimed tasks bypass the round-robin.
     ///
+    /// The tasks without a group share their starts in the same way: half go to *begun work*, and half to the other
+    /// tasks, each oldest first. Begun work is the tasks that steps have created, and the started workflows that wait
+    /// in their priority. A kind that has no task to start leaves its share to the others.
+    ///
     /// In a paused queue only phase 2 applies, and [`ClaimReply::paused`] is true. Delayed tasks, schedules and lost
     /// tasks are processed after the queue is resumed.
     ///
@@ -109,9 +113,8 @@ pub trait TaskStore: Send + Sync {
     ///    concurrency limit, rate limit and cooldown, and their task names are served round-robin so that none starves.
     ///    Otherwise each task name is counted separately.
     ///
-    ///    For each priority, a claim skips or ends at most [`BATCH`] tasks with a group, and as many without. A task
-    ///    that had a group, a limit or a cooldown when it became ready is already parked, so passing over it does not
-    ///    count.
+    ///    For each priority, a claim skips or ends at most [`BATCH`] tasks of each of the three kinds. A task that
+    ///    had a group, a limit or a cooldown when it became ready is already parked, so passing over it does not count.
     /// 5. On Redis, removes duplicate stream entries, whose task is finished, unknown or queued under another entry.
     ///    They are never delivered. Event: `DuplicateAbsorbed`.
     ///

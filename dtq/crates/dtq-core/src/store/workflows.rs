@@ -362,8 +362,8 @@ pub enum SuspensionKind {
     /// only resumed during the backoff, there is no new failure, and this attempt does not count. Event:
     /// `RetryScheduled`.
     Backoff(Option<Failure>),
-    /// One is due, and needs a slot. The workflow is `queued` at the end of its priority, where ordinary claims find
-    /// it. If its time comes first, or its cancellation is requested, it becomes a resumption. Event: `Released`.
+    /// One is due, and needs a slot. The workflow is `queued` in its priority, where ordinary claims find it as begun
+    /// work. If its time comes first, or its cancellation is requested, it becomes a resumption. Event: `Released`.
     Yield {
         /// True if a signal or the end of a step also makes it a resumption.
         wakes_on_entries: bool,

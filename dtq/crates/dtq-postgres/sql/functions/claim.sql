@@ -396,6 +396,8 @@ BEGIN
         OR _queue.concurrency IS NOT NULL OR _queue.rate IS NOT NULL          -- the queue has limits
         OR _queue.recheck_after IS NOT NULL OR has_turns(_queue)              -- groups take turns
         OR has_suspects(_queue)
+        -- Begun work and other tasks take turns.
+        OR has_ungrouped(_queue, _first_level => level_of(0) + 1) AND has_ungrouped(_queue, _last_level => level_of(0))
     ) IS TRUE;
     IF NOT _needs_lock THEN
         _claim := note_restrictions(_claim, _queue);

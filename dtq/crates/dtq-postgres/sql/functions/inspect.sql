@@ -118,8 +118,9 @@ DECLARE
     _columns text[] := listing_order(_status);
     _parts text[] := CASE
         WHEN _status < 'queued' THEN ARRAY['status = $2 AND timer_at >= $6']
-        WHEN _status = 'queued' THEN
-            ARRAY['NOT has_group AND position IS NOT NULL', 'has_group AND position IS NOT NULL']
+        WHEN _status = 'queued' THEN ARRAY[
+            'NOT has_group AND position IS NOT NULL AND level <= level_of(0)',
+            'NOT has_group AND position IS NOT NULL AND level > level_of(0)', 'has_group AND position IS NOT NULL']
         WHEN _status = 'running' THEN ARRAY[$c$status_name(status) = 'running' AND lease_until >= $6$c$]
         WHEN _status = 'dead_lettered' THEN ARRAY(
             SELECT concat_ws(' AND ', $c$status = 'dead_lettered' AND discarded_at IS NULL$c$, lifetime, CASE
@@ -128,7 +129,8 @@ DECLARE
             FROM unnest(ARRAY['delete_at > $3 AND delete_at < $8', 'delete_at >= $8']) AS lifetime)
         ELSE ARRAY['status = $2 AND delete_at > $3'] END;
     -- What each part has added to the first column.
-    _offsets text[] := ARRAY[NULL, CASE _status WHEN 'dead_lettered' THEN 'lasting_offset()' END];
+    _offsets text[] := ARRAY[NULL, CASE _status WHEN 'dead_lettered' THEN 'lasting_offset()'
+                                                WHEN 'queued' THEN 'level_of(0)' END];
     _direction text := CASE WHEN _is_reversed THEN 'DESC' END;
     _range text := CASE WHEN _request ? 'after' THEN
         format('AND (%I, %I) %s (($4).%1$I %%s, ($4).%2$I)',

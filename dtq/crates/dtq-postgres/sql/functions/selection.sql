@@ -201,10 +201,10 @@ BEGIN
     _claim.slots := CASE WHEN _claim.bytes_left > 0 THEN _claim.slots - cardinality(_ids) ELSE 0 END;
 END $$;
 
--- Starts the first `_count` tasks up to a level that have no group and no restricted name. Any number of claims do this
--- at once.
-CREATE FUNCTION start_unrestricted(INOUT _claim claim, _queue queues, _last_level int, _count int)
-LANGUAGE plpgsql AS $$
+-- Starts the first `_count` tasks of some levels that have no group and no restricted name. Any number of claims do
+-- this at once.
+CREATE FUNCTION start_unrestricted(INOUT _claim claim, _queue queues, _last_level int, _count int,
+                                   _first_level int DEFAULT front_level()) LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
     _ids bigint[];
@@ -213,7 +213,7 @@ BEGIN
     WITH locked AS (
         -- One scan covers all levels, or only one if the queue has bounds.
         SELECT id, bytes
-        FROM generate_series(front_level(), _last_level, levels_per_scan(_queue)) AS from_level, LATERAL (
+        FROM generate_series(_first_level, _last_level, levels_per_scan(_queue)) AS from_level, LATERAL (
             SELECT id, length(payload) AS bytes FROM tasks
             WHERE queue = _queue.id AND NOT has_group
               -- Only a queued task has a level and a position.
@@ -362,10 +362,10 @@ BEGIN
     PERFORM count_starts(_claim, _queue, _chosen);
 END $$;
 
--- Returns the first `_count` candidates without a group, up to a level. It reads the first tasks of each name that may
--- start, and merges them, so that the backlog of another name costs nothing.
-CREATE FUNCTION first_of_each_name(_claim claim, _queue queues, _last_level int, _count int) RETURNS candidate[]
-LANGUAGE plpgsql AS $$
+-- Returns the first `_count` candidates of some levels that have no group. It reads the first tasks of each name that
+-- may start, and merges them, so that the backlog of another name costs nothing.
+CREATE FUNCTION first_of_each_name(_claim claim, _queue queues, _last_level int, _count int,
+                                   _first_level int DEFAULT front_level()) RETURNS candidate[] LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
 BEGIN
@@ -378,7 +378,7 @@ BEGIN
             SELECT id, position FROM ungrouped(_queue, lane.level, lane.name)
             WHERE NOT (_claim.has_requests_left AND should_skip(_queue, _now, ARRAY[id]))
             LIMIT least(_count, name_capacity)) AS task
-        WHERE lane.level <= _last_level AND lane.name <> ALL (skipped_names(_claim))
+        WHERE lane.level BETWEEN _first_level AND _last_level AND lane.name <> ALL (skipped_names(_claim))
         ORDER BY lane.level, task.position LIMIT _count);
 END $$;
 
@@ -486,11 +486,12 @@ BEGIN
     END LOOP;
 END $$;
 
--- Starts up to `_count` tasks: with `_of_groups` those of the groups at a level, and otherwise those without a group up
--- to that level. One pass may start fewer than it could, so it repeats while it makes progress.
-CREATE FUNCTION start_some(INOUT _claim claim, _queue queues, _level int, _count int, _of_groups boolean)
+-- Starts up to `_count` tasks of one *kind*: the `grouped` tasks or the `begun` work at a level, or the `other` tasks
+-- up to a level. One pass may start fewer than it could, so it repeats while it makes progress.
+CREATE FUNCTION start_kind(INOUT _claim claim, _queue queues, _level int, _count int, _kind text)
 LANGUAGE plpgsql AS $$
 DECLARE
+    _from int := CASE _kind WHEN 'begun' THEN _level ELSE front_level() END;
     _slots_to_leave int := _claim.slots - _count;
     _slots_before int;
     _skips_before int;
@@ -499,59 +500,70 @@ BEGIN
         _slots_before := _claim.slots;
         _skips_before := _claim.skips_left;
         _count := _claim.slots - _slots_to_leave;
-        IF _of_groups THEN
+        IF _kind = 'grouped' THEN
             _claim := start_round(_claim, _queue, _level, _count);
             EXIT WHEN NOT EXISTS (SELECT FROM turns_of(_queue) WHERE level = _level AND start_at < 'infinity');
         ELSIF _claim.by_name THEN
-            _claim := start_candidates(_claim, _queue, first_of_each_name(_claim, _queue, _level, _count), _count);
+            _claim := start_candidates(_claim, _queue, first_of_each_name(_claim, _queue, _level, _count, _from),
+                                       _count);
         ELSE
             -- This starts all that it can in one pass.
-            _claim := start_unrestricted(_claim, _queue, _level, _count);
+            _claim := start_unrestricted(_claim, _queue, _level, _count, _from);
             EXIT;
         END IF;
         EXIT WHEN _claim.slots = _slots_before AND _claim.skips_left = _skips_before;
     END LOOP;
 END $$;
 
--- Splits the slots between two kinds of task at a level: those with a group, and those without one. The first kind gets
--- half of the slots, the second kind the rest, and the first kind whatever is still free. The kind that goes first
--- alternates between claims.
-CREATE FUNCTION share_level(INOUT _claim claim, _queue queues, _level int) LANGUAGE plpgsql AS $$
+-- Splits `_count` slots of a priority's level between two *sides*: the first of `_kinds`, and the rest of them, which
+-- split their share in the same way. One side gets half of the slots, the other side the rest, and the first whatever
+-- is still free. The sides alternate in going first.
+CREATE FUNCTION share_slots(INOUT _claim claim, _queue queues, _level int, _count int, _kinds text[])
+LANGUAGE plpgsql AS $$
 DECLARE
-    -- `groups_second` lists the levels at which the tasks without a group go first.
-    _groups_first boolean := (SELECT _level <> ALL (groups_second) FROM claim_states WHERE queue = _queue.id);
+    _own_level int := CASE _kinds[1] WHEN 'begun' THEN _level + level_of(0) ELSE _level END;
+    _goes_first boolean;
+    _first text[];
     _slots_before int := _claim.slots;
-    _half int := (_claim.slots + 1) / 2;
+    _slots_to_leave int := _claim.slots - _count;
+    _half int := (_count + 1) / 2;
     _used_by_first int;
     _skips_after_first int;
 BEGIN
-    _claim := start_some(_claim, _queue, _level, _half, _of_groups => _groups_first);
+    IF cardinality(_kinds) = 1 OR _count <= 0 THEN
+        _claim := start_kind(_claim, _queue, _own_level, _count, _kinds[1]);
+        RETURN;
+    END IF;
+    _goes_first := _own_level <> ALL (groups_second) FROM claim_states WHERE queue = _queue.id;
+    _first := CASE WHEN _goes_first THEN _kinds[:1] ELSE _kinds[2:] END;
+    _claim := share_slots(_claim, _queue, _level, _half, _first);
     _used_by_first := _slots_before - _claim.slots;
     IF _used_by_first > 0 THEN
         UPDATE claim_states
-        SET groups_second = CASE WHEN _groups_first THEN groups_second || _level
-                                 ELSE array_remove(groups_second, _level) END
+        SET groups_second = CASE WHEN _goes_first THEN groups_second || _own_level
+                                 ELSE array_remove(groups_second, _own_level) END
         WHERE queue = _queue.id;
     END IF;
 
-    -- The second kind gets its own skips, so that many expired tasks of the first kind do not delay it.
+    -- The second side gets its own skips, so that many expired tasks of the first side do not delay it.
     _skips_after_first := _claim.skips_left;
     _claim.skips_left := batch_size();
-    _claim := start_some(_claim, _queue, _level, _claim.slots, _of_groups => NOT _groups_first);
+    _claim := share_slots(_claim, _queue, _level, _claim.slots - _slots_to_leave,
+                          CASE WHEN _goes_first THEN _kinds[2:] ELSE _kinds[:1] END);
     _claim.skips_left := least(_claim.skips_left, _skips_after_first);
 
     IF _used_by_first = _half THEN
-        _claim := start_some(_claim, _queue, _level, _claim.slots, _of_groups => _groups_first);
+        _claim := share_slots(_claim, _queue, _level, _claim.slots - _slots_to_leave, _first);
     END IF;
 END $$;
 
--- Returns true if a task without a group is queued up to a level, apart from suspects and resumptions.
-CREATE FUNCTION has_ungrouped(_queue queues, _last_level int DEFAULT last_level()) RETURNS boolean
-LANGUAGE plpgsql AS $$
+-- Returns true if a task without a group is queued at some levels, apart from suspects and resumptions.
+CREATE FUNCTION has_ungrouped(_queue queues, _last_level int DEFAULT last_level(),
+                              _first_level int DEFAULT front_level()) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     -- One scan covers all levels, or only one if the queue has bounds.
     RETURN EXISTS (
-        SELECT FROM generate_series(front_level(), _last_level, levels_per_scan(_queue)) AS from_level, LATERAL (
+        SELECT FROM generate_series(_first_level, _last_level, levels_per_scan(_queue)) AS from_level, LATERAL (
             SELECT FROM tasks
             WHERE queue = _queue.id AND NOT has_group
               -- Only a queued task has a level and a position.
@@ -560,22 +572,30 @@ BEGIN
             ORDER BY level, position LIMIT 1) AS first);
 END $$;
 
--- Fills the slots of a claim, level by level. Only the levels that have groups need their own pass. The tasks without a
--- group before, between and after those start together.
+-- Fills the slots of a claim, level by level. Only the priorities that have groups or begun work need their own pass.
+-- The other tasks before, between and after those start together.
 CREATE FUNCTION start_in_order(INOUT _claim claim, _queue queues) LANGUAGE plpgsql AS $$
 DECLARE
     _level int;
+    _kinds text[];
 BEGIN
     _claim := measure_capacities(_claim, _queue);
-    FOR _level IN SELECT DISTINCT level FROM rotations(_queue) ORDER BY level LOOP
+    FOR _level, _kinds IN
+        SELECT level, array_agg(kind ORDER BY kind = 'begun') || '{other}' FROM (
+            SELECT level, 'grouped' AS kind FROM rotations(_queue)
+            UNION
+            SELECT own - level_of(0), 'begun' FROM generate_series(level_of(0) + 1, last_level()) AS own
+            WHERE (SELECT true FROM queued_at(_queue, own, _has_group => false) ORDER BY position LIMIT 1)) AS shared
+        GROUP BY level ORDER BY level
+    LOOP
         IF has_ungrouped(_queue, _last_level => _level - 1) THEN
-            _claim := start_some(_claim, _queue, _level - 1, _claim.slots, _of_groups => false);
+            _claim := start_kind(_claim, _queue, _level - 1, _claim.slots, 'other');
         END IF;
         EXIT WHEN _claim.slots = 0 OR _claim.skips_left <= 0;
-        _claim := share_level(_claim, _queue, _level);
+        _claim := share_slots(_claim, _queue, _level, _claim.slots, _kinds);
     END LOOP;
-    IF _claim.slots > 0 AND has_ungrouped(_queue) THEN
-        _claim := start_some(_claim, _queue, last_level(), _claim.slots, _of_groups => false);
+    IF _claim.slots > 0 AND has_ungrouped(_queue, _last_level => level_of(0)) THEN
+        _claim := start_kind(_claim, _queue, level_of(0), _claim.slots, 'other');
     END IF;
 END $$;
 

@@ -3,6 +3,8 @@
 
 DROP FUNCTION IF EXISTS differing_calls;
 DROP FUNCTION IF EXISTS json_error(jsonb, int), has_too_many_signals(bigint, bigint);
+DROP FUNCTION IF EXISTS share_level, start_some, has_ungrouped(queues, int);
+DROP FUNCTION IF EXISTS first_of_each_name(claim, queues, int, int), start_unrestricted(claim, queues, int, int);
 -- These changed one task at a time.
 DROP FUNCTION IF EXISTS
     append_entries(bigint, text[]), apply_action(tasks, action, bytea), concerns_others(boolean, boolean, boolean),

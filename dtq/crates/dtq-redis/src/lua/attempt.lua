@@ -106,7 +106,7 @@ local function has_history_changed(q, task, suspension)
   return (wakes or '0') ~= suspension.wakes or (writes or '0') ~= suspension.writes
 end
 
--- Queues a workflow that has yielded behind the tasks of its priority. At `time` it becomes a resumption.
+-- Queues a workflow that has yielded behind the begun work of its priority. At `time` it becomes a resumption.
 local function queue_yielded(q, task, time)
   backlog.make_ready(q, task, tasks.own_priority(task), tasks.ready_since(task))
   due.set_timer(q, task, time)

@@ -19,14 +19,16 @@ local function add_fields(q, add, priority, name, payload, options, text)
   return add(q, priority, head, payload, 'id', options.id or '', 'attempt', queue.digits(options.attempt or 1))
 end
 
--- Adds an entry for a task, and returns its name. A task with a group or a limit goes straight to its lane. `text`: the
--- options as JSON, if there are any.
+-- Adds an entry for a task, and returns its name. Begun work, and a task with a group or a limit, goes straight to its
+-- lane. `text`: the options as JSON, if there are any. `record`: nil for a new task.
 --
 -- Readers take the time at which a task became ready from its entry's name. After the clock was set back, that time is
 -- in the future. The entry is then added again, with the true time in its options.
-function backlog.add_entry(q, priority, name, payload, options, text)
+function backlog.add_entry(q, priority, name, payload, options, text, record)
+  local task = { name = name, options = options, record = record or {} }
   local can_be_parked = ready.PARKED[priority] and not options.reclaimed
-  local is_parked = can_be_parked and (options.group or limits.parks(q, name))
+  local is_begun = tonumber(priority) < ready.FRONT and tasks.is_begun(task)
+  local is_parked = can_be_parked and (options.group or is_begun or limits.parks(q, name))
   local add = is_parked and ready.add_parked or ready.add
   local entry = add_fields(q, add, priority, name, payload, options, text)
   if not options.ready and ready.is_ahead(q, priority, entry) then
@@ -37,7 +39,7 @@ function backlog.add_entry(q, priority, name, payload, options, text)
   end
   if not is_parked and not options.ttl then return entry end
 
-  local task = { id = options.id or ready.first_id(entry), entry = entry, name = name, options = options, record = {} }
+  task.id, task.entry = options.id or ready.first_id(entry), entry
   if is_parked then limits.park(q, task) end
   -- Reclaimed tasks and resumptions have already started, so their time to live does not apply.
   local can_expire = options.ttl and not options.reclaimed and tonumber(priority) < ready.RESUMED
@@ -54,7 +56,8 @@ function backlog.make_ready(q, task, priority, time)
   if priority == ready.SUSPECTS then options.suspect = true end
   if flags.has(task, flags.CHECKPOINT) then options.checkpoint = true end
 
-  local entry = backlog.add_entry(q, queue.integer(priority), task.name, task.payload, options, cjson.encode(options))
+  local text = cjson.encode(options)
+  local entry = backlog.add_entry(q, queue.integer(priority), task.name, task.payload, options, text, task.record)
   tasks.write_ready(q, task, entry)
   local is_resumption = priority >= ready.RESUMED
   if is_resumption then

@@ -66,7 +66,7 @@ function consumer_groups.rebuild(q, count)
   local priority, from = next(all.rebuilding)
   local page = redis.call('XRANGE', ready.key(q, priority), from, '+', 'COUNT', count)
   for _, found in ipairs(page) do
-    local task = tasks.open(priority .. '-' .. found[1], found[2])
+    local task = tasks.load(q, priority .. '-' .. found[1], found[2])
     if not ready.owner(q, task.entry) then
       all.has_parked = true
       limits.park(q, task)

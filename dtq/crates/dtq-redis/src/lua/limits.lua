@@ -1,8 +1,8 @@
 -- limits.lua: keeps the limits of a queue up to date when a task is parked, starts or ends.
 --
 -- A *lane* is the tasks that share a limit: `<name>`, or `<name> <group>` for a task with a group. A ready task that
--- may not start is *parked* in its lane, so that it blocks no other task. A task with a group or a limit is parked as
--- soon as it is ready, unless it was reclaimed.
+-- may not start is *parked* in its lane, so that it blocks no other task. Begun work, and a task with a group or a
+-- limit, is parked as soon as it is ready, unless it was reclaimed.
 --
 -- Each file in limits/ owns its keys and its part of the call's state, and uses only the files above it in this list:
 --
@@ -56,7 +56,8 @@ function limits.expect(q, name)
 end
 
 -- Parks an entry. It must not stay on the pending list. `priority`: the task's own priority, as a digit.
-function limits.park_entry(q, entry, name, group, priority)
+function limits.park_entry(q, entry, name, group, priority, is_begun)
+  if is_begun then config.set_has_parked(q, true) end
   if not group then
     eligible.invalidate(q, name)
   elseif not config.has_priority(q, name, priority) then
@@ -66,13 +67,15 @@ function limits.park_entry(q, entry, name, group, priority)
   end
   eligible.schedule_flush(q)
   local rotation = group and name .. ' ' .. priority
-  local buffered = parked.add(q, entry, name, rotation, group)
+  local buffered = parked.add(q, parked.member_of(entry, is_begun), name, rotation, group)
   if buffered == MAX_BUFFERED then eligible.flush_lanes(q) end
 end
 
 -- Parks a ready task.
 function limits.park(q, task)
-  limits.park_entry(q, task.entry, task.name, task.options.group, queue.integer(tasks.own_priority(task)))
+  -- In other streams, a task goes before all priorities, or an earlier release has queued it with the other tasks.
+  local is_begun = tasks.is_begun(task) and string.find(task.entry, '^2%d%-')
+  limits.park_entry(q, task.entry, task.name, task.options.group, queue.integer(tasks.own_priority(task)), is_begun)
 end
 
 -- Unparks a task that is not ready any more, if it is parked.
@@ -81,7 +84,7 @@ function limits.withdraw(q, task)
   local group = task.options.group
   eligible.flush_lanes(q)
   local was_parked = group and round_robin.remove(q, name, group, task.entry)
-  if not was_parked then was_parked = parked.remove(q, name, task.entry) end
+  was_parked = was_parked or parked.remove(q, name, parked.member_of(task.entry), parked.member_of(task.entry, true))
   if was_parked then eligible.invalidate(q, name) end
 end
 

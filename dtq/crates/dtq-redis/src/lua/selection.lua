@@ -1,11 +1,11 @@
 -- selection.lua: chooses the tasks of a claim, in the order that `TaskStore::claim` states. operations/claim.lua
 -- describes the argument `claim`.
 --
--- Priorities are served from the highest down. Within a priority, tasks without a group start oldest first, whether
--- they are parked or not, and groups are served round-robin. If a priority has both kinds of tasks, they share the
--- slots.
+-- Priorities are served from the highest down. Three *kinds* of task share the slots of a priority. The `grouped` ones
+-- are served round-robin. The `begun` work is always parked, and starts oldest first. So do the `other` tasks, whether
+-- they are parked or not.
 --
---   turn   a digit for each priority at which the tasks without a group go first in the next claim
+--   turn   a digit for each priority whose groups go second in the next claim, and a letter (a to j) for its begun work
 
 local config = require('limits/config')
 local delivery = require('delivery')
@@ -19,6 +19,12 @@ local selection = {}
 
 -- Returns whether a name has parked tasks without a group.
 local function has_own_lane(q, name) return parked.count(q, name) > 0 end
+
+-- Returns whether a name has begun work at a priority.
+local function has_begun_work(q, name, priority)
+  local from, bound = parked.range(priority, 'begun')
+  return #parked.peek(q, name, from, bound, 1) > 0
+end
 
 -- Returns by name how many parked tasks the claim may start, for the names for which `is_wanted(q, name, priority)` is
 -- true. Returns nil if it may start none.
@@ -47,17 +53,16 @@ local function truncate(list, count)
   for i = #list, count + 1, -1 do list[i] = nil end
 end
 
--- Finds the first `count` parked tasks without a group that have this priority or a higher one. Returns their sorted
--- members, and the lane of each by member. `allowed`: see `allowances`.
-local function oldest_parked(q, allowed, priority, count)
+-- Finds the first `count` parked tasks without a group in a `parked.range`. Returns their sorted members, and the lane
+-- of each by member. `allowed`: see `allowances`.
+local function oldest_parked(q, allowed, count, from, bound)
   local members = {}
   local lane_of = {}
-  local bound = parked.end_of(priority)
   for name, allowance in pairs(allowed) do
     -- `delivery.start_members` describes this table. Without a group, a lane has the name of its tasks.
     local lane = { name = name, lane = name, growth = 0 }
     local needs_sorting = #members > 0 -- The members of a single lane are already sorted.
-    for _, member in ipairs(parked.peek(q, name, bound, math.min(count, allowance))) do
+    for _, member in ipairs(parked.peek(q, name, from, bound, math.min(count, allowance))) do
       members[#members + 1] = member
       lane_of[member] = lane
     end
@@ -84,33 +89,34 @@ local function merge_unparked(q, claim, priority, members, lane_of, count)
   truncate(members, count)
 end
 
--- Chooses the oldest tasks without a group: parked ones of this priority or a higher one, and older ones of this
--- priority that are not parked. Takes the parked ones out of their lanes. Returns the `members` and `lanes` for
+-- Chooses the oldest tasks without a group: parked ones in the `parked.range` of a kind, and older ones of that kind
+-- that are not parked. Takes the parked ones out of their lanes. Returns the `members` and `lanes` for
 -- `delivery.start_members`, or nil if no parked task may start.
-local function take_oldest(q, claim, priority)
+local function take_oldest(q, claim, priority, kind)
   local allowed = allowances(q, claim, has_own_lane)
   if not allowed then return nil end
   local count = delivery.capacity(claim)
-  local members, lane_of = oldest_parked(q, allowed, priority, count)
+  local members, lane_of = oldest_parked(q, allowed, count, parked.range(priority, kind))
   if #members == 0 then return nil end
-  merge_unparked(q, claim, priority, members, lane_of, count)
+  if kind ~= 'begun' then merge_unparked(q, claim, priority, members, lane_of, count) end
 
   local lanes = {}
-  local taken = {} -- the number of tasks by name
+  local taken = {} -- the members by name
   for i, member in ipairs(members) do
     local lane = lane_of[member] or false
     lanes[i] = lane
-    if lane then taken[lane.name] = (taken[lane.name] or 0) + 1 end
+    if lane then taken[lane.name] = queue.extend(taken[lane.name], { member }) end
   end
-  for name, number in pairs(taken) do parked.pop(q, name, number) end
+  for name, own in pairs(taken) do parked.remove(q, name, unpack(own)) end
   return members, lanes
 end
 
--- Starts the tasks of a priority that have no group. Returns false if the claim is full before that is done.
-local function start_ungrouped(q, claim, priority)
+-- Starts the tasks of a priority and a kind that have no group. Returns false if the claim is full before it has read
+-- all that are not parked.
+local function start_ungrouped(q, claim, priority, kind)
   while true do
-    local members, lanes = take_oldest(q, claim, priority)
-    if not members then return delivery.start_new(q, claim, priority) end
+    local members, lanes = take_oldest(q, claim, priority, kind)
+    if not members then return kind == 'begun' or delivery.start_new(q, claim, priority) end
     delivery.start_members(q, claim, members, lanes)
   end
 end
@@ -150,56 +156,67 @@ local function start_grouped(q, claim, priority)
   until #round == 0
 end
 
--- Returns whether the tasks without a group go first at a priority.
-local function ungrouped_go_first(claim, priority)
-  return string.find(claim.ungrouped_turns, priority, 1, true) ~= nil
+-- Returns whether the kind with this character in `turn` goes second.
+local function goes_second(claim, mark)
+  return string.find(claim.turns, mark, 1, true) ~= nil
 end
 
--- Lets the other side of a priority go first in the next claim.
-local function swap_sides(q, claim, priority)
-  if ungrouped_go_first(claim, priority) then
-    claim.ungrouped_turns = string.gsub(claim.ungrouped_turns, priority, '')
+-- Lets the other side go first in the next claim.
+local function swap_sides(q, claim, mark)
+  if goes_second(claim, mark) then
+    claim.turns = string.gsub(claim.turns, mark, '')
   else
-    claim.ungrouped_turns = claim.ungrouped_turns .. priority
+    claim.turns = claim.turns .. mark
   end
 
-  if claim.ungrouped_turns == '' then
+  if claim.turns == '' then
     redis.call('DEL', q.root .. 'turn')
   else
-    redis.call('SET', q.root .. 'turn', claim.ungrouped_turns)
+    redis.call('SET', q.root .. 'turn', claim.turns)
   end
 end
 
--- Shares the slots of a priority between two sides: the tasks with a group, and those without. The first side gets half
--- of the slots, then the second side gets the rest, and then the first side gets any that remain. The sides alternate
--- in going first. Returns false if the first side has used up `claim.skips_left`, and so may still have tasks that
--- could start.
-local function take_turns(q, claim, priority)
-  local start_first, start_second = start_grouped, start_ungrouped
-  if ungrouped_go_first(claim, priority) then start_first, start_second = start_ungrouped, start_grouped end
+-- Splits the slots of a priority between two *sides*: the first of `kinds`, and the rest of them, which split their
+-- share in the same way. The first side gets half of the slots, then the second side gets the rest, and then the first
+-- side gets any that remain. The sides alternate in going first. Returns false if the claim may be full.
+local function share_slots(q, claim, priority, kinds)
+  local kind = kinds[1]
+  if #kinds == 1 then return (kind == 'grouped' and start_grouped or start_ungrouped)(q, claim, priority, kind) end
+  local mark = kind == 'begun' and string.char(string.byte('a') + priority) or priority
+  local first, second = { kind }, { unpack(kinds, 2) }
+  if goes_second(claim, mark) then first, second = second, first end
 
   local slots_before = claim.slots
   local reserved = math.floor(claim.slots / 2)
   claim.slots = claim.slots - reserved
-  start_first(q, claim, priority)
+  share_slots(q, claim, priority, first)
   local has_used_its_half = claim.slots == 0
-  local had_enough_skips = claim.skips_left > 0
+  local skips_after_first = claim.skips_left
   claim.slots = claim.slots + reserved
   local has_started_any = claim.slots < slots_before
-  if has_started_any then swap_sides(q, claim, priority) end
+  if has_started_any then swap_sides(q, claim, mark) end
 
   claim.skips_left = queue.BATCH -- Many tasks to park or to drop on one side must not delay the other.
-  start_second(q, claim, priority)
-  if has_used_its_half then start_first(q, claim, priority) end
-  return had_enough_skips
+  share_slots(q, claim, priority, second)
+  claim.skips_left = math.min(claim.skips_left, skips_after_first)
+  if has_used_its_half then share_slots(q, claim, priority, first) end
+  return delivery.capacity(claim) > 0
+end
+
+-- Returns the kinds of task that may start at a priority.
+local function kinds_at(q, claim, priority)
+  local kinds = {}
+  if config.read(q).priorities and allowances(q, claim, config.has_priority, priority) then kinds[1] = 'grouped' end
+  if tonumber(priority) < ready.FRONT and allowances(q, claim, has_begun_work, priority) then
+    return queue.extend(kinds, { 'begun', 'other' })
+  end
+  return queue.extend(kinds, { 'all' })
 end
 
 -- Starts ready tasks until the claim is full. Returns true if no task is left that could start.
 function selection.start_ready(q, claim, priorities)
   for priority in ready.each(ready.without_parked(priorities)) do
-    local has_groups = config.read(q).priorities and allowances(q, claim, config.has_priority, priority)
-    local start = has_groups and take_turns or start_ungrouped
-    if not start(q, claim, priority) then return false end
+    if not share_slots(q, claim, priority, kinds_at(q, claim, priority)) then return false end
   end
   if not config.is_by_name(q) then return true end
 

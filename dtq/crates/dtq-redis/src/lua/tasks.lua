@@ -97,6 +97,12 @@ function tasks.is_started_workflow(task)
   return flags.has(task, flags.STARTED_WORKFLOW)
 end
 
+-- Returns whether a task is begun work, see `TaskStore::claim`.
+function tasks.is_begun(task)
+  local options = task.options
+  return not options.group and (options.step or options.was_step or tasks.is_started_workflow(task))
+end
+
 -- Returns the priority of a task, from 0 to 9. It is the first digit of the id, unless it was changed.
 function tasks.own_priority(task)
   return task.options.priority or tonumber(string.sub(task.id, 1, 1))

@@ -6,6 +6,7 @@
 //! over the next groups in the round-robin.
 
 use std::collections::HashMap;
+use std::ops::RangeInclusive;
 
 use dtq_core::types::{GroupLimits, Priority, RateUsage, TaskLimit, Timestamp, WorkerId};
 
@@ -204,11 +205,11 @@ impl TaskLimits {
         Ok(self.start_time(conn, &task.body)?.is_some_and(|time| time <= self.now))
     }
 
-    /// Returns the first `count` parked tasks without a group that may start now, up to a place.
+    /// Returns the first `count` parked tasks without a group that may start now, within a range of places.
     pub(crate) fn first_parked(
         &self,
         conn: &Connection,
-        last: i64,
+        places: &RangeInclusive<i64>,
         count: usize,
         is_skipped: IsSkipped<'_>,
     ) -> JobResult<Vec<Candidate>> {
@@ -217,8 +218,9 @@ impl TaskLimits {
             self.names.iter().filter(|state| state.has_parked && !is_skipped(&state.rules.name))
         {
             // Once there are enough tasks, another lane matters only if it has earlier ones.
-            let last = tasks.get(count - 1).map_or(last, |task: &Candidate| task.head.place());
-            tasks.extend(parked::first(conn, self.queue, &rules.name, None, 0..=last, self.allowance(rules, count))?);
+            let last = tasks.get(count - 1).map_or(*places.end(), |task: &Candidate| task.head.place());
+            let places = *places.start()..=last;
+            tasks.extend(parked::first(conn, self.queue, &rules.name, None, places, self.allowance(rules, count))?);
             tasks.sort_by_key(|task| task.head.place());
             tasks.truncate(count);
         }

@@ -12,7 +12,7 @@ use super::change::{change_task, refusal_of_change};
 use super::claim::promote_task;
 use super::transitions::TaskEnd;
 use crate::errors::JobResult;
-use crate::task_format::{DISCARDED, Head, OPEN, RESUMED, TaskFlags, place, status_code};
+use crate::task_format::{DISCARDED, Head, OPEN, RESUMED, TaskFlags, status_code};
 use crate::transaction::{QueueTxn, Shared, Txn, View};
 
 /// The reply for one task, and whether the task changed.
@@ -254,7 +254,7 @@ pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]
     txn.reassign_keys(head)?;
     let must_wait = head.flags.is_ordered() && txn.would_follow(head)?;
     let sequence = txn.queue.next_sequence();
-    let key = if head.flags.is_started_workflow() { RESUMED | sequence } else { place(head.priority, sequence) };
+    let key = if head.flags.is_started_workflow() { RESUMED | sequence } else { head.last_place(sequence) };
     let key = if must_wait { key } else { txn.park_if_needed(head, key)? };
     let sql = "UPDATE tasks SET status = :queued, key = :key, settled = :open, attempt = 1, requeues = requeues + 1,
                    earlier = earlier + attempt, requeued_at = :now, started_at = :now, discarded_at = NULL,

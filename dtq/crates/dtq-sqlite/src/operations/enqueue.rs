@@ -7,14 +7,15 @@ use dtq_core::build;
 use dtq_core::internal::sorted_distinct;
 use dtq_core::store::{EnqueueOutcome, HistoryEntry, KeyConflict, QueueFull, Refusal};
 use dtq_core::types::{
-    Delay, ErrorKind, EventKind, Failure, FailureHandler, Metadata, NewTask, Policy, Status, TaskId, Timestamp,
+    Delay, ErrorKind, EventKind, Failure, FailureHandler, Metadata, NewTask, Policy, Status, StepKind, TaskId,
+    Timestamp,
 };
 use rusqlite::params;
 
 use super::task_keys::Kind;
 use super::transitions::TaskEnd;
 use crate::errors::JobResult;
-use crate::task_format::{Head, LocalId, NewRow, PARKED, metadata_at, millis, place};
+use crate::task_format::{BEGUN, Head, LocalId, NewRow, PARKED, metadata_at, millis, place};
 use crate::transaction::{QueueTxn, Txn};
 
 /// Stores tasks of any number of queues.
@@ -158,14 +159,16 @@ pub(super) fn insert(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<TaskId
     let due = due(task.effective_delay(), txn.now).map(until_expiry);
     let merges = task.merge_key().is_some();
     let may_wait = task.ordered.is_some() || merges && due.is_none();
+    let is_begun = task.group.is_none() && task.step.as_ref().is_some_and(|step| step.kind != StepKind::Detached);
+    let place = place(task.priority, if is_begun { BEGUN | sequence } else { sequence });
     let (status, key) = if may_wait && txn.has_predecessor(task)? {
         (Status::Waiting, until_expiry(Timestamp::NEVER).as_millis())
     } else if let Some(due) = due {
         (Status::Delayed, due.as_millis())
     } else if prepare_lane(txn, task)? {
-        (Status::Queued, place(task.priority, sequence) | PARKED)
+        (Status::Queued, place | PARKED)
     } else {
-        (Status::Queued, place(task.priority, sequence))
+        (Status::Queued, place)
     };
 
     let wait = if due.is_some() { delay(task.effective_delay()) } else { None };

@@ -12,7 +12,7 @@ use rusqlite::params;
 use super::{failing, reports, resumptions, steps, task_keys, workers, workflows};
 use crate::database::row::Row;
 use crate::errors::JobResult;
-use crate::task_format::{Body, Head, LocalId, SEQUENCE_MASK, count_at, head_and_body, queue_name, status_code};
+use crate::task_format::{Body, Head, LocalId, count_at, head_and_body, queue_name};
 use crate::transaction::View;
 use crate::transaction::queue_row::Queue;
 
@@ -141,26 +141,10 @@ pub(super) fn queue_status(view: &View<'_>, name: &QueueName) -> JobResult<Queue
     };
     Ok(QueueStatus {
         stats: queue.state.counts,
-        oldest_ready: oldest_ready(view, &queue)?,
+        oldest_ready: queue.first_of_each_kind(view.conn)?.into_iter().map(|(_, since)| since).min(),
         failing_since: failing::since(view, name)?,
         next_due: due.map(|due| Timestamp::from_millis(due).since(view.now)),
     })
-}
-
-/// Returns since when the oldest ready task is ready. Reads the first task and the first parked task of each priority.
-fn oldest_ready(view: &View<'_>, queue: &Queue) -> JobResult<Option<Timestamp>> {
-    let sql = "SELECT key, started_at FROM tasks WHERE queue = ?1 AND status = ?2 AND key > ?3 ORDER BY key LIMIT 1";
-    let read = |row: &Row<'_>| Ok((row.get::<i64>(0)?, Timestamp::from_millis(row.get(1)?)));
-    let mut times = Vec::new();
-    let mut after = -1;
-    while let Some((key, since)) =
-        view.conn.query_optional(sql, [queue.id, status_code(Status::Queued), after], read)?
-    {
-        times.push(since);
-        // This is the last possible key with the same priority.
-        after = key | SEQUENCE_MASK;
-    }
-    Ok(times.into_iter().min())
 }
 
 /// Returns all queues, sorted by name.

@@ -14,7 +14,7 @@ use super::transitions::TaskEnd;
 use crate::database::connection::Connection;
 use crate::errors::JobResult;
 use crate::limits::parked::Candidate;
-use crate::task_format::{CANCELLED, Head, RESUMED, SEQUENCE_MASK, TaskFlags, place, sql_int, status_code};
+use crate::task_format::{CANCELLED, Head, RESUMED, SEQUENCE_MASK, TaskFlags, sql_int, status_code};
 use crate::transaction::QueueTxn;
 use crate::transaction::queue_row::Queue;
 
@@ -89,7 +89,7 @@ fn start(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobResult<()> 
             txn.finish(&head, &end)?;
         } else if claimed.claim.unknown.contains(&body.name) {
             // This worker cannot run it. An ordinary place keeps it from blocking the other resumptions.
-            let key = place(head.priority, txn.queue.next_sequence());
+            let key = head.last_place(txn.queue.next_sequence());
             txn.make_ready_at(&head, key, head.attempt, head.settled, head.started_at)?;
         } else {
             claimed.grant(txn, &head, body)?;

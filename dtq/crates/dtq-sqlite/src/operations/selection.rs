@@ -1,11 +1,13 @@
 //! Chooses the tasks of a claim, in the order that `TaskStore::claim` states. It reads a window of candidates at a
 //! time.
 //!
-//! Each priority has two *sides*, which share the slots. Tasks with a group come from the round-robin. Tasks without
+//! The [kinds](Kind) of task at a priority share its slots. Tasks with a group come from the round-robin. Tasks without
 //! one come from the lanes of their names and from the unparked tasks, merged in the order of their places.
 //!
 //! A *skip* is a candidate that the claim parks or ends instead of starting it. Skips are bounded, so that a claim
 //! never holds the write lock for long.
+
+use std::ops::RangeInclusive;
 
 use dtq_core::store::BATCH;
 use dtq_core::types::Priority;
@@ -16,7 +18,7 @@ use crate::database::job::MAX_BYTES;
 use crate::errors::JobResult;
 use crate::limits::eligible::{Round, TaskLimits};
 use crate::limits::parked::Candidate;
-use crate::task_format::{PARKED, SEQUENCE_MASK, place};
+use crate::task_format::{BEGUN, PARKED, SEQUENCE_MASK, place, priority_of};
 use crate::transaction::QueueTxn;
 
 /// Starts ready tasks until the claim is full. Parks or ends a bounded number of tasks on the way.
@@ -25,20 +27,36 @@ pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobRe
     if limits.catch_up(txn)? {
         limits = limits_of(txn)?;
     }
+    let mut shared: Vec<_> = limits.group_priorities().into_iter().map(|priority| (priority, Kind::Grouped)).collect();
+    let begun = txn.queue.first_of_each_kind(txn.conn)?.into_iter().filter(|(key, _)| key & BEGUN != 0);
+    shared.extend(begun.map(|(key, _)| (priority_of(key & !PARKED), Kind::Begun)));
+    shared.sort_by_key(|&(priority, kind)| (place(priority, 0), kind));
+    shared.dedup();
+
     let mut selection = Selection { limits, claimed, skips_left: BATCH, unparked: Unparked::default() };
-    for priority in selection.limits.group_priorities() {
-        selection.start_ungrouped(txn, place(priority, 0) - 1)?;
+    for of_priority in shared.chunk_by(|one, other| one.0 == other.0) {
+        let priority = of_priority[0].0;
+        selection.start_ungrouped(txn, 0..=place(priority, 0) - 1)?;
         if selection.skips_left == 0 || selection.claimed.free_slots() == 0 {
             break;
         }
-        selection.share_slots(txn, priority)?;
+        let kinds: Vec<_> = of_priority.iter().map(|&(_, kind)| kind).chain([Kind::Other]).collect();
+        selection.share_slots(txn, priority, &kinds)?;
     }
-    let is_drained = selection.start_ungrouped(txn, PARKED - 1)?;
+    let is_drained = selection.start_ungrouped(txn, 0..=PARKED - 1)?;
     selection.claimed.more |= !is_drained;
     selection.report_parked(txn)
 }
 
-/// A buffer of the first ready tasks that are in no lane.
+/// The tasks of a priority that have their own order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    Grouped,
+    Begun,
+    Other,
+}
+
+/// A buffer of the first ready tasks in a range of places that are in no lane.
 #[derive(Default)]
 struct Unparked {
     tasks: Vec<Candidate>,
@@ -47,13 +65,13 @@ struct Unparked {
 }
 
 impl Unparked {
-    /// Returns at least `count` tasks, or all.
-    fn first(&mut self, txn: &QueueTxn<'_>, count: usize) -> JobResult<&mut Vec<Candidate>> {
+    /// Takes at least `count` tasks, or all.
+    fn take(&mut self, txn: &QueueTxn<'_>, places: RangeInclusive<i64>, count: usize) -> JobResult<Vec<Candidate>> {
         if self.tasks.len() < count && !self.is_complete {
-            self.tasks = first_queued(txn, 0..=PARKED - 1, count)?;
+            self.tasks = first_queued(txn, places, count)?;
             self.is_complete = self.tasks.len() < count;
         }
-        Ok(&mut self.tasks)
+        Ok(std::mem::take(&mut self.tasks))
     }
 
     /// Takes back tasks that were not used.
@@ -79,16 +97,25 @@ struct Selection<'a, 'b> {
 }
 
 impl Selection<'_, '_> {
-    /// Starts the tasks of a priority with and without a group. One side gets half of the slots, then the other side
-    /// takes what it can, and the first gets the rest. The sides alternate in going first, so that neither starves.
-    fn share_slots(&mut self, txn: &mut QueueTxn<'_>, priority: Priority) -> JobResult<()> {
-        let bit = 1 << priority.level();
-        let groups_first = txn.queue.state.groups_first & bit != 0;
+    /// Splits the slots of a priority between two *sides*: the first of `kinds`, and the rest of them, which split
+    /// their share in the same way. One side gets half of the slots, then the other side takes what it can, and the
+    /// first gets the rest. The sides alternate in going first, so that neither starves.
+    fn share_slots(&mut self, txn: &mut QueueTxn<'_>, priority: Priority, kinds: &[Kind]) -> JobResult<()> {
+        let at = |sequence| place(priority, sequence);
+        let bit = match kinds {
+            [Kind::Grouped] => return self.start_grouped(txn, priority),
+            [Kind::Begun] => return self.start_ungrouped(txn, at(BEGUN)..=at(SEQUENCE_MASK)).map(drop),
+            [Kind::Other] => return self.start_ungrouped(txn, 0..=at(BEGUN - 1)).map(drop),
+            [Kind::Begun, ..] => 1 << (10 + priority.level()),
+            _ => 1 << priority.level(),
+        };
+        let (own, rest) = kinds.split_at(1);
+        let (first, second) = if txn.queue.state.groups_first & bit != 0 { (own, rest) } else { (rest, own) };
         let slots = self.claimed.free_slots();
-        let has_ungrouped = self.limits.has_parked_without_group() || !self.unparked.first(txn, slots + 1)?.is_empty();
+        let has_ungrouped = self.limits.has_parked_without_group() || txn.queue.has_queued(txn.conn, 0..=PARKED - 1)?;
         let reserved = if has_ungrouped { slots / 2 } else { 0 };
         self.claimed.max -= reserved;
-        self.start_side(txn, priority, groups_first)?;
+        self.share_slots(txn, priority, first)?;
         self.claimed.max += reserved;
         if self.claimed.free_slots() < slots {
             txn.queue.state.groups_first ^= bit;
@@ -96,15 +123,12 @@ impl Selection<'_, '_> {
 
         // Many tasks to park or to end on one side must not delay the other.
         let skips_left = std::mem::replace(&mut self.skips_left, BATCH);
-        self.start_side(txn, priority, !groups_first)?;
+        self.share_slots(txn, priority, second)?;
         self.skips_left = self.skips_left.min(skips_left);
-        self.start_side(txn, priority, groups_first)
+        self.share_slots(txn, priority, first)
     }
 
-    fn start_side(&mut self, txn: &mut QueueTxn<'_>, priority: Priority, is_grouped: bool) -> JobResult<()> {
-        if !is_grouped {
-            return self.start_ungrouped(txn, place(priority, SEQUENCE_MASK)).map(drop);
-        }
+    fn start_grouped(&mut self, txn: &mut QueueTxn<'_>, priority: Priority) -> JobResult<()> {
         while self.claimed.free_slots() > 0 && self.skips_left > 0 {
             let claimed = &*self.claimed;
             let is_skipped = |name: &str| claimed.skips(name);
@@ -119,15 +143,16 @@ impl Selection<'_, '_> {
         Ok(())
     }
 
-    /// Starts the tasks without a group up to a place. Returns false if the claim is full before that is done.
-    fn start_ungrouped(&mut self, txn: &mut QueueTxn<'_>, last: i64) -> JobResult<bool> {
+    /// Starts the tasks without a group in a range of places. Returns false if the claim is full before that is done.
+    fn start_ungrouped(&mut self, txn: &mut QueueTxn<'_>, places: RangeInclusive<i64>) -> JobResult<bool> {
+        self.unparked = Unparked::default();
         loop {
             // One more than fits, to find out whether more tasks are ready. After skipping some, more are likely to
             // follow.
             let expected_skips = self.skips_left.min(BATCH - self.skips_left);
             let wanted = self.claimed.free_slots() + 1 + expected_skips;
-            let mut window = self.limits.first_parked(txn.conn, last, wanted, &|name| self.claimed.skips(name))?;
-            window.extend(self.unparked.first(txn, wanted)?.extract_if(.., |task| task.head.key <= last));
+            let mut window = self.limits.first_parked(txn.conn, &places, wanted, &|name| self.claimed.skips(name))?;
+            window.extend(self.unparked.take(txn, places.clone(), wanted)?);
             window.sort_by_key(|task| task.head.place());
             self.unparked.restore(window.drain(wanted.min(window.len())..));
 

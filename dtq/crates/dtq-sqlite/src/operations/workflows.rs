@@ -26,7 +26,7 @@ use super::{enqueue, steps};
 use crate::database::connection::Connection;
 use crate::database::row::Row;
 use crate::errors::{JobError, JobResult};
-use crate::task_format::{Head, LocalId, TaskFlags, place, sql_int, status_code};
+use crate::task_format::{Head, LocalId, TaskFlags, sql_int, status_code};
 use crate::transaction::{QueueTxn, Txn, View};
 
 /// The counters in the row of a workflow. All are zero before the row exists.
@@ -284,7 +284,7 @@ impl QueueTxn<'_> {
             SuspensionKind::Backoff(Some(_)) => (Status::Retrying, head.attempt, EventKind::RetryScheduled),
             SuspensionKind::Backoff(None) => (Status::Retrying, head.attempt.max(2) - 1, EventKind::RetryScheduled),
             SuspensionKind::Yield { wakes_on_entries } => {
-                let key = place(head.priority, self.queue.next_sequence());
+                let key = head.last_place(self.queue.next_sequence());
                 self.make_ready_at(head, key, head.attempt, settled, ready_at)?;
                 self.set_timer(head, Some(due))?;
                 if wakes_on_entries {

@@ -15,7 +15,7 @@ use crate::errors::{JobError, JobResult};
 use crate::event_log;
 use crate::limit_format::{groups_at, rate_at};
 use crate::limits::rate::usage_at;
-use crate::task_format::{LocalId, sql_int, status_code};
+use crate::task_format::{BEGUN, LocalId, sql_int, status_code};
 use crate::waiters::Wake;
 
 /// The first number that a queue assigns. SQLite stores numbers from here to 2^47 in six bytes, so the columns keep
@@ -229,6 +229,22 @@ impl Queue {
         }
         let sql = "SELECT 1 FROM tasks WHERE queue = ?1 AND status = ?2 AND key BETWEEN ?3 AND ?4";
         conn.exists(sql, [self.id, status_code(Status::Queued), *keys.start(), *keys.end()])
+    }
+
+    /// Returns the key of the first queued task of each rank, and since when it is ready. Parked tasks and begun work
+    /// count separately.
+    pub(crate) fn first_of_each_kind(&self, conn: &Connection) -> JobResult<Vec<(i64, Timestamp)>> {
+        let sql =
+            "SELECT key, started_at FROM tasks WHERE queue = ?1 AND status = ?2 AND key > ?3 ORDER BY key LIMIT 1";
+        let read = |row: &Row<'_>| Ok((row.get::<i64>(0)?, Timestamp::from_millis(row.get(1)?)));
+        let mut found = Vec::new();
+        let mut after = -1;
+        while let Some((key, since)) = conn.query_optional(sql, [self.id, status_code(Status::Queued), after], read)? {
+            found.push((key, since));
+            // This is the last possible key of the same kind.
+            after = key | (BEGUN - 1);
+        }
+        Ok(found)
     }
 
     /// Returns the earliest time at which a task is due or expires.

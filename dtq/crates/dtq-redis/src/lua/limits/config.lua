@@ -23,7 +23,7 @@
 --              backfill, backfill_blocks see permits.lua
 --              rebuilding                see ../consumer_groups.lua
 --              has_parked                tasks may be parked although their name has no limit: it had one or will get
---                                        one, or a worker did not know them
+--                                        one, a worker did not know them, or they are begun work
 --              manifests                 see ../declared_limits.lua
 --
 -- State of a call: `q.config`, the decoded JSON, and `q.rules`, the effective limits by task name.

@@ -26,12 +26,18 @@ local parked = {}
 
 local function key(q, lane) return q.root .. 'parked:' .. lane end
 
--- Returns the member for an entry. `ready.parse_sortable` reads it.
-function parked.member_of(entry) return ready.sortable(entry, RANKS) end
+-- Returns the member for an entry. `ready.parse_sortable` reads it. The digit after the rank is 1 to 3 (see
+-- `ready.sortable`), or 0 for begun work, which so has its own range in each rank.
+function parked.member_of(entry, is_begun)
+  local member = ready.sortable(entry, RANKS)
+  return is_begun and string.sub(member, 1, 2) .. '0' .. string.sub(member, 4) or member
+end
 
--- Returns a text that sorts after the members with a priority, and before those with a lower one.
-function parked.end_of(priority)
-  return RANKS[priority] .. '9' -- In a member, the digit after the rank is at most 3. See `ready.sortable`.
+-- Returns the texts between which the members of a priority are: its `begun` work, its `other` tasks, or `all`. The
+-- first and the last include higher priorities.
+function parked.range(priority, kind)
+  local rank = RANKS[priority]
+  return kind == 'other' and rank .. '1' or '', rank .. (kind == 'begun' and '1' or '9')
 end
 
 -- Returns the stored number of parked tasks.
@@ -39,9 +45,9 @@ function parked.count(q, lane)
   return redis.call('ZCARD', key(q, lane))
 end
 
--- Returns up to `count` members that sort before `bound`.
-function parked.peek(q, lane, bound, count)
-  return redis.call('ZRANGEBYLEX', key(q, lane), '-', '(' .. bound, 'LIMIT', '0', queue.integer(count))
+-- Returns up to `count` members that sort between `from` and `bound`.
+function parked.peek(q, lane, from, bound, count)
+  return redis.call('ZRANGEBYLEX', key(q, lane), '(' .. from, '(' .. bound, 'LIMIT', '0', queue.integer(count))
 end
 
 -- Removes up to `count` members from the front. Returns a list in which each is followed by its score.
@@ -54,11 +60,10 @@ function parked.restore(q, lane, member)
   redis.call('ZADD', key(q, lane), '0', member)
 end
 
--- Buffers an entry for the lane of a task name, or of a group in one of its rotations. Returns the number of buffered
--- entries.
-function parked.add(q, entry, name, rotation, group)
+-- Buffers a member for the lane of a task name, or of a group in one of its rotations. Returns the number of buffered
+-- members.
+function parked.add(q, member, name, rotation, group)
   local lane = group and rotation .. ' ' .. group or name
-  local member = ready.sortable(entry, RANKS)
   if not q.parked then q.parked = { count = 0, by_lane = {} } end
   local all = q.parked
   all.count = all.count + 1
@@ -74,9 +79,9 @@ function parked.add(q, entry, name, rotation, group)
   return all.count
 end
 
--- Removes a stored entry. Returns false if it was not in the lane.
-function parked.remove(q, lane, entry)
-  return redis.call('ZREM', key(q, lane), parked.member_of(entry)) == 1
+-- Removes stored members. Returns false if none was in the lane.
+function parked.remove(q, lane, ...)
+  return redis.call('ZREM', key(q, lane), ...) > 0
 end
 
 -- Writes the additions. Returns them, each with the `growth` of its lane.

@@ -205,7 +205,7 @@ end
 -- Takes an entry out of its group without a turn. Returns false if it was not parked.
 function round_robin.remove(q, name, group, entry)
   for _, rotation in ipairs(config.rules(q, name).rotations) do
-    if parked.remove(q, config.lane(rotation, group), entry) then
+    if parked.remove(q, config.lane(rotation, group), parked.member_of(entry)) then
       resize(q, { { name = name, rotation = rotation, group = group, growth = -1 } })
       return true
     end

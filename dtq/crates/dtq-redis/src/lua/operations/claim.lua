@@ -97,7 +97,7 @@ local function new_claim(ARGV)
     largest = false, -- the size of the largest payload, if it is large
 
     streams = '', -- all streams of the queue, including those of resumptions
-    ungrouped_turns = '', -- see selection.lua
+    turns = '', -- see selection.lua
     free = {}, -- by task name: whether no limit concerns it
     deliveries = {},
   }
@@ -139,7 +139,7 @@ local function read_state(q, claim)
   q.clock = tonumber(clock or 0)
   claim.largest = tonumber(large) or false
   claim.streams = priorities or ''
-  claim.ungrouped_turns = turn or ''
+  claim.turns = turn or ''
   return {
     has_config = config_text and true,
     has_backlog = has_backlog,

@@ -71,8 +71,6 @@ return protocol.operation(function(q)
     reply.overridden_group_count = overrides.count(q)
   end
 
-  local names = config.names(q)
-  for name in pairs(eligible.names(q)) do names[name] = true end
-  for name in pairs(names) do table.insert(reply.tasks, of_task(q, name)) end
+  for name in pairs(config.names(q)) do table.insert(reply.tasks, of_task(q, name)) end
   return reply
 end)
