@@ -9,10 +9,10 @@ use dtq::store::{
     AdvanceRequest, BATCH, BeginOnceRequest, EndOnceRequest, OnceState, Settlement, SignalOutcome, SignalRequest,
     Transition,
 };
-use dtq::types::{Delivery, NewTask, WorkflowStep};
+use dtq::types::{Delivery, Lease, NewTask, WorkflowStep};
 use dtq_tests::workflow_requests::{first_advance, json};
 use dtq_tests::{TIMEOUT, World, claim_request, failure, task, unknown_id};
-use futures_util::future::{join_all, try_join_all, try_join3};
+use futures_util::future::{join_all, try_join, try_join_all};
 
 use super::KINDS;
 
@@ -74,7 +74,7 @@ async fn first_writes(w: &World, count: usize, has_step: bool) -> Vec<AdvanceReq
     w.claim(count).await.into_iter().map(write).collect()
 }
 
-/// Keeps the first of some calls in flight until all have been made.
+/// Keeps the first four of some calls in flight until all have been made. The others then share a statement.
 async fn together<T>(w: &World, calls: impl Future<Output = T>) -> T {
     let blocker = w.schema().unwrap().session();
     blocker.run("BEGIN; LOCK history, once");
@@ -91,7 +91,7 @@ async fn the_simultaneous_writes_of_workflows_share_a_statement() {
         statements();
         let replies = together(&w, try_join_all(writes.into_iter().map(|write| store.advance(write)))).await.unwrap();
         assert_eq!(replies, Vec::from_iter((0..20).map(|index| index != 7)));
-        assert_eq!(statements(), 2, "the first one, and all others");
+        assert_eq!(statements(), 5);
     }
     assert_eq!(w.stats().await.queued, 19);
 }
@@ -100,56 +100,51 @@ async fn the_simultaneous_writes_of_workflows_share_a_statement() {
 async fn a_write_that_is_locked_or_rejected_affects_no_other_in_its_statement() {
     let (w, _) = counted().await;
     let store = w.store();
-    let mut writes = first_writes(&w, 3, false).await;
+    let mut writes = first_writes(&w, 6, false).await;
     let blocker = w.schema().unwrap().session();
-    blocker.run(&format!("BEGIN; SELECT FROM tasks WHERE public_id = '{}' FOR UPDATE", writes[1].lease.task_id));
-    let [first, locked, last] = [0, 1, 2].map(|index| store.advance(writes[index].clone()));
+    blocker.run(&format!("BEGIN; SELECT FROM tasks WHERE public_id = '{}' FOR UPDATE", writes[4].lease.task_id));
+    let last = store.advance(writes.remove(5));
+    let others = try_join_all(writes.into_iter().map(|write| store.advance(write)));
     let unlock_after_last = async {
         let reply = last.await;
         blocker.run("COMMIT");
         reply
     };
-    assert_eq!(together(&w, try_join3(first, locked, unlock_after_last)).await.unwrap(), (true, true, true));
+    assert_eq!(together(&w, try_join(others, unlock_after_last)).await.unwrap(), (vec![true; 5], true));
 
-    writes = first_writes(&w, 3, false).await;
-    writes[1].read.position = usize::MAX;
+    writes = first_writes(&w, 6, false).await;
+    writes[4].read.position = usize::MAX;
     let replies = together(&w, join_all(writes.into_iter().map(|write| store.advance(write)))).await;
-    assert!(matches!(replies[..], [Ok(true), Err(_), Ok(true)]), "{replies:?}");
+    assert!(matches!(replies[..], [.., Ok(true), Err(_), Ok(true)]), "{replies:?}");
 }
 
 #[tokio::test]
 async fn simultaneous_signals_and_calls_of_once_share_a_statement() {
     let (w, statements) = counted().await;
     let store = w.store();
-    let ids = w.enqueue_many(4, || task("flow").workflow()).await;
-    let leases = Vec::from_iter(w.claim(4).await.into_iter().map(|delivery| delivery.lease));
-    let begin = |(index, key): (usize, &str)| {
-        store.begin_once(BeginOnceRequest {
-            lease: leases[index].clone(),
-            key: key.into(),
-            aliases: Vec::new(),
-            run: 1,
-        })
+    let ids = w.enqueue_many(7, || task("flow").workflow()).await;
+    let leases = Vec::from_iter(w.claim(7).await.into_iter().map(|delivery| delivery.lease));
+    let keys = || leases.iter().cloned().zip(["a", "b", "c", "d", "e", "f", "e"]);
+    let begin = |(lease, key): (Lease, &str)| {
+        store.begin_once(BeginOnceRequest { lease, key: key.into(), aliases: Vec::new(), run: 1 })
     };
-    let end = |(index, key): (usize, &'static str)| {
-        let done = Some((key.into(), TIMEOUT));
-        store.end_once(EndOnceRequest { lease: leases[index].clone(), key: key.into(), run: 1, done })
+    let end = |(lease, key): (Lease, &'static str)| {
+        store.end_once(EndOnceRequest { lease, key: key.into(), run: 1, done: Some((key.into(), TIMEOUT)) })
     };
-    let keys = [(0, "a"), (1, "b"), (2, "c"), (3, "b")];
     statements();
 
-    let states = together(&w, try_join_all(keys.map(begin))).await.unwrap();
-    assert_eq!(states, [OnceState::Begun, OnceState::Begun, OnceState::Begun, OnceState::Busy]);
-    assert_eq!(together(&w, try_join_all(keys.map(end))).await.unwrap(), [true, true, true, false]);
-    assert_eq!(statements(), 4);
-    let states = together(&w, try_join_all(keys.map(begin))).await.unwrap();
-    assert_eq!(states, keys.map(|(_, key)| OnceState::Done(key.into())));
+    let states = together(&w, try_join_all(keys().map(begin))).await.unwrap();
+    assert_eq!(states[4..], [OnceState::Begun, OnceState::Begun, OnceState::Busy]);
+    assert_eq!(together(&w, try_join_all(keys().map(end))).await.unwrap()[4..], [true, true, false]);
+    assert_eq!(statements(), 10);
+    let states = together(&w, try_join_all(keys().map(begin))).await.unwrap();
+    assert_eq!(states, Vec::from_iter(keys().map(|(_, key)| OnceState::Done(key.into()))));
 
     statements();
     let signal =
         |workflow| store.signal(SignalRequest { workflow, id: "1".into(), name: "go".into(), value: json("1") });
     let outcomes =
         together(&w, try_join_all(ids.into_iter().chain([unknown_id("default")]).map(signal))).await.unwrap();
-    assert!(outcomes[..4].iter().all(|outcome| *outcome == SignalOutcome::Stored), "{outcomes:?}");
-    assert_eq!((&outcomes[4], statements()), (&SignalOutcome::NotFound, 2));
+    assert!(outcomes[..7].iter().all(|outcome| *outcome == SignalOutcome::Stored), "{outcomes:?}");
+    assert_eq!((&outcomes[7], statements()), (&SignalOutcome::NotFound, 5));
 }

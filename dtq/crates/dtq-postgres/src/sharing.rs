@@ -1,4 +1,4 @@
-//! Lets small calls for one task each share a statement if they are made at the same time, see sharing.sql.
+//! Lets small calls for one task each share a statement if many are made at the same time, see sharing.sql.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +8,7 @@ use dtq_core::store::batching::{Batchable, Batcher};
 use dtq_core::store::{Result, StoreLocation};
 use dtq_core::types::QueueName;
 use serde_json::Value;
+use tokio::sync::Semaphore;
 
 use crate::PostgresStore;
 use crate::call::Call;
@@ -17,16 +18,25 @@ use crate::json::object;
 const MAX_ATTACHMENTS: usize = 16;
 const MAX_BYTES: usize = 32 << 10;
 
+/// How many calls may be in flight alone. A call that waits for a batch takes up to twice as long, which pays only if
+/// there are many.
+const MAX_ALONE: usize = 3;
+
 /// Calls that need the lock of their queue are batched separately, so that the others do not wait for it.
 #[derive(Clone)]
 pub(crate) struct Batchers {
+    alone: Arc<Semaphore>,
     with_lock: Arc<Batcher<SharedCall>>,
     without_lock: Arc<Batcher<SharedCall>>,
 }
 
 impl Batchers {
     pub(crate) fn new(location: &StoreLocation) -> Self {
-        Self { with_lock: Batcher::new(location), without_lock: Batcher::new(location) }
+        Self {
+            alone: Semaphore::new(MAX_ALONE).into(),
+            with_lock: Batcher::new(location),
+            without_lock: Batcher::new(location),
+        }
     }
 }
 
@@ -47,7 +57,9 @@ impl SharedCall {
         let bytes: usize = self.attachments.iter().flatten().map(Bytes::len).sum();
         // Further queues must be locked in their order, which two calls may not agree on.
         let is_in_one_queue = self.request["other_queues"][0].is_null();
-        if is_in_one_queue && self.attachments.len() <= MAX_ATTACHMENTS && bytes <= MAX_BYTES {
+        let is_small = self.attachments.len() <= MAX_ATTACHMENTS && bytes <= MAX_BYTES;
+        let permit = store.batchers.alone.try_acquire();
+        if permit.is_err() && is_in_one_queue && is_small {
             let batcher = if self.locks() { &store.batchers.with_lock } else { &store.batchers.without_lock };
             if let Some(Some(reply)) = batcher.call(store, self.queue.clone(), self.clone()).await?.pop() {
                 return Ok(reply);
