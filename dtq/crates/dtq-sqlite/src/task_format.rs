@@ -725,8 +725,8 @@ pub(crate) const BEGUN: i64 = 1 << (SEQUENCE_BITS - 1);
 /// The rank of priority 0. Higher priorities have lower ranks.
 const LOWEST_PRIORITY_RANK: u8 = 10;
 
-/// Returns the key of a ready task, which sorts by priority and then by sequence number. It fits in six bytes while
-/// these numbers are below 2^42.
+/// Returns the key of a ready task, which sorts by priority and then by sequence number. That number is below
+/// [`BEGUN`], so the key fits in six bytes.
 pub(crate) fn place(priority: Priority, sequence: i64) -> i64 {
     let rank = i64::from(LOWEST_PRIORITY_RANK.saturating_sub(priority.level()));
     (rank << SEQUENCE_BITS) | sequence

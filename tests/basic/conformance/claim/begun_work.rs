@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{Claim, TaskQuery};
+use dtq::store::{BATCH, Claim, TaskQuery};
 use dtq::types::limits::LimitChanges;
 use dtq::types::{Delivery, Status, WorkflowStep};
 use dtq_tests::workflow_requests::first_advance;
@@ -104,6 +104,16 @@ async fn a_retried_step_does_not_wait_for_the_backlog_and_a_cancelled_one_is_gon
     assert_eq!((names(&reply.deliveries).as_str(), reply.more), ("aaaaaaa", false));
 }
 
+async fn running_steps_do_not_count_towards_the_latency(w: &World) {
+    const RUNNING: usize = 5 * BATCH;
+    fan_out(w, tasks(&"s".repeat(RUNNING))).await;
+    let claim = Claim { lease: Duration::from_hours(1), ..claim_request(BATCH) };
+    assert_eq!(w.drain(claim).await.len(), RUNNING);
+    w.advance(Duration::from_mins(10));
+    fan_out(w, tasks("s")).await;
+    assert!(w.client().queue("default").latency().await.unwrap().unwrap() < Duration::from_mins(5));
+}
+
 on_all_stores! {
     steps_and_other_tasks_each_get_half_and_keep_their_order,
     a_fan_out_does_not_hold_up_later_tasks_and_takes_the_slots_that_they_leave,
@@ -111,4 +121,5 @@ on_all_stores! {
     groups_keep_their_half_and_their_steps_take_turns,
     limits_and_unknown_names_apply_to_steps,
     a_retried_step_does_not_wait_for_the_backlog_and_a_cancelled_one_is_gone,
+    running_steps_do_not_count_towards_the_latency,
 }

@@ -113,7 +113,7 @@ pub trait TaskStore: Send + Sync {
     ///    concurrency limit, rate limit and cooldown, and their task names are served round-robin so that none starves.
     ///    Otherwise each task name is counted separately.
     ///
-    ///    For each priority, a claim skips or ends at most [`BATCH`] tasks of each of the three kinds. A task that
+    ///    For each priority, a claim skips or ends at most two [`BATCH`]es of each of the three kinds. A task that
     ///    had a group, a limit or a cooldown when it became ready is already parked, so passing over it does not count.
     /// 5. On Redis, removes duplicate stream entries, whose task is finished, unknown or queued under another entry.
     ///    They are never delivered. Event: `DuplicateAbsorbed`.

@@ -447,8 +447,8 @@ buildable!(
         pub declared: DeclaredQueueLimits,
         /// The number of running tasks.
         pub running: u64,
-        /// The limits by task, ordered by name. A task without a limit is listed while tasks still wait because of its
-        /// former limit.
+        /// The limits by task, ordered by name. A task without a limit may be listed while tasks still wait because of
+        /// its former limit.
         pub tasks: Vec<TaskLimit>,
         /// The number of ordered groups that dead letters hold.
         pub held_group_count: u64,

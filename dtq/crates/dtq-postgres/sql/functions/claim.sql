@@ -1,8 +1,8 @@
 -- `TaskStore::claim` and `TaskStore::next_work`. Claims also do the chores of their queue, so there is no leader.
 --
 -- `claim` takes no queue lock if it only has to start the first tasks, so such claims run in parallel. Anything else
--- goes through `claim_with_lock`: redeliveries, timers, reclaims, limits, groups and suspects. selection.sql chooses
--- the tasks, and describes the type `claim`, which these functions pass along.
+-- goes through `claim_with_lock`: redeliveries, timers, reclaims, limits, groups, suspects, and begun work beside
+-- other tasks. selection.sql chooses the tasks, and describes the type `claim`, which these functions pass along.
 
 -- Returns the time of a queue's first *timer*, at which a claim has work to do. It looks only as far as `_until`, and
 -- returns that if no timer is earlier. NULL means never.
@@ -358,6 +358,7 @@ DECLARE
     _timer timestamptz;
     _lease_end timestamptz;
     _has_lost_tasks boolean;
+    _has_begun_work boolean;
     _needs_lock boolean;
 BEGIN
     _queue := begin_without_lock(_queue);
@@ -388,6 +389,7 @@ BEGIN
             SELECT FROM manifests WHERE queue = _queue.name AND hash = _claim.manifest);
     END IF;
     _has_lost_tasks := _claim.reclaim_until_ms IS NOT NULL AND (_lease_end <= clock()) IS TRUE;
+    _has_begun_work := has_ungrouped(_queue, _first_level => level_of(0) + 1);
 
     _needs_lock := (
         _claim.owned_leases IS NOT NULL                                       -- a reply may have been lost
@@ -396,8 +398,7 @@ BEGIN
         OR _queue.concurrency IS NOT NULL OR _queue.rate IS NOT NULL          -- the queue has limits
         OR _queue.recheck_after IS NOT NULL OR has_turns(_queue)              -- groups take turns
         OR has_suspects(_queue)
-        -- Begun work and other tasks take turns.
-        OR has_ungrouped(_queue, _first_level => level_of(0) + 1) AND has_ungrouped(_queue, _last_level => level_of(0))
+        OR _has_begun_work AND has_ungrouped(_queue, _last_level => level_of(0))  -- it takes turns with other tasks
     ) IS TRUE;
     IF NOT _needs_lock THEN
         _claim := note_restrictions(_claim, _queue);
@@ -410,7 +411,12 @@ BEGIN
         RETURN;
     END IF;
 
-    _claim := start_unrestricted(_claim, _queue, last_level(), _count => _claim.slots);
+    -- Tasks of the other kind may have arrived meanwhile, and their levels are not in the order of the priorities.
+    IF _has_begun_work THEN
+        _claim := start_unrestricted(_claim, _queue, last_level(), _claim.slots, _first_level => level_of(0) + 1);
+    ELSE
+        _claim := start_unrestricted(_claim, _queue, level_of(0), _claim.slots);
+    END IF;
     _claim.report.more := _claim.slots = 0 AND has_ungrouped(_queue);
     _claim.report.next_due_ms := time_to_timer(_queue, _timer);
     _reply := claim_reply(_queue, _claim);

@@ -3,7 +3,8 @@
 -- Transitions take the lock of their queue, so that the rules which relate tasks run one at a time. These need no such
 -- lock:
 --   - an enqueue without a key, a group or a depth limit
---   - a claim while no queued task has a group or a limit, and nothing is due
+--   - a claim while no queued task has a group or a limit, steps and other tasks are not both ready, and nothing
+--     is due
 --   - a success without a key, an order, a step or a schedule
 --   - a renewal
 --   - a write of a workflow that only appends to its history; see `advance`

@@ -69,6 +69,8 @@ function consumer_groups.rebuild(q, count)
     local task = tasks.load(q, priority .. '-' .. found[1], found[2])
     if not ready.owner(q, task.entry) then
       all.has_parked = true
+      -- An earlier release may have parked begun work among the other tasks.
+      if tasks.is_begun(task) then parked.remove(q, task.name, parked.member_of(task.entry)) end
       limits.park(q, task)
       limits.revoke(q, task)
     end

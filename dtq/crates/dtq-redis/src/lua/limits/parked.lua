@@ -1,5 +1,5 @@
--- limits/parked.lua: the parked tasks of each lane. They wait for a limit, for their group to be served, or for a
--- worker that knows them. Their status is `queued`.
+-- limits/parked.lua: the parked tasks of each lane. They wait for a limit, for the turn of their group or of begun
+-- work, or for a worker that knows them. Their status is `queued`.
 --
 --   parked:<lane>    sorted set: a member for each parked task. All scores are 0, and the members sort in the order in
 --                    which the tasks start. Their entries stay in the stream, but are not in its pending list. A group

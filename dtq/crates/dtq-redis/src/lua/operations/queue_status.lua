@@ -31,7 +31,12 @@ local function first_ready(q, priority)
       if skipped then return skipped end
       low = '(' .. running[1]
     end
-    if group.pending <= MAX_RUNNING or ready.UNPARKED[priority] then return first_between(stream, low, '+') end
+    if group.pending <= MAX_RUNNING then return first_between(stream, low, '+') end
+    if ready.UNPARKED[priority] then
+      -- Parked tasks mostly start in their order, so the ready ones follow the last that is running.
+      local last_running = redis.call('XPENDING', stream, ready.GROUP)[3]
+      return first_between(stream, '(' .. last_running, '+') or first_between(stream, low, '+')
+    end
   end
   return first_between(stream, '(' .. group['last-delivered-id'], '+')
 end
