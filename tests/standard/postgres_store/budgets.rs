@@ -155,7 +155,9 @@ async fn a_batch_stays_within_its_statements_and_row_versions() {
     const WAIT: Duration = Duration::from_millis(10);
     let (server, admin) = own_server(&[SETTINGS[0], SETTINGS[1], "pg_stat_statements.track=all"]);
     admin.run("CREATE EXTENSION pg_stat_statements");
-    let w = World::postgres().await.through(&url_of(&server, "jobs"), PostgresOptions::default());
+    // With this limit, even a busy machine splits no call.
+    let url = url_of(&server, "jobs") + "?response_timeout=10m";
+    let w = World::postgres().await.through(&url, PostgresOptions::default());
     w.succeed(&w.running(task("a")).await).await;
     // Unlike the server's statistics, this count is current.
     admin.run(
@@ -170,7 +172,7 @@ async fn a_batch_stays_within_its_statements_and_row_versions() {
         ("plain", plain, Detour::Direct, (50, 3)),
         ("delayed", plain, Detour::Delay, (75, 4)),
         ("retried", plain, Detour::Retry, (240, 6)),
-        ("requeued", plain, Detour::Requeue, (90, 5)),
+        ("requeued", plain, Detour::Requeue, (110, 5)),
         ("keyed", keyed, Detour::Direct, (320, 3)),
         ("grouped", grouped, Detour::Direct, (80, 3)),
         ("ordered", ordered, Detour::Follower, (170, 7)),

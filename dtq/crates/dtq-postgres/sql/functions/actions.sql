@@ -189,6 +189,9 @@ CREATE FUNCTION apply_action(_ids bigint[], _action action, _deadline timestampt
                              _seen_finished_at bigint[] DEFAULT NULL, _payload bytea DEFAULT NULL)
 RETURNS jsonb[] LANGUAGE plpgsql AS $$
 DECLARE
+    _began timestamptz := clock_timestamp();
+    -- How many tasks it can handle in time, at the pace so far. A trigger of the application can make each one slow.
+    _affordable float := 1;
     _task tasks;
     _index int := 0;
     _outcome jsonb;
@@ -200,12 +203,17 @@ BEGIN
     FOREACH _task IN ARRAY lock_tasks(_ids) LOOP
         _index := _index + 1;
         EXIT WHEN array_position(_ids, _task.id) < _index AND _task.id IS NOT NULL;
-        IF _index > 1 AND (_task.is_step OR _task.is_shared OR _task.workflow OR _task.ordering IS NOT NULL) THEN
-            -- The earlier actions can affect this task, and may have taken long.
-            PERFORM save(_changed), delete_records(own_queue(), _purged);
+        -- The earlier actions can affect a task that belongs to a workflow or an order.
+        IF _index > 1 AND (_task.is_step OR _task.is_shared OR _task.workflow OR _task.ordering IS NOT NULL
+                           OR _index > _affordable)
+        THEN
+            PERFORM save(_changed), discard_dead_letters(_discarded), delete_records(own_queue(), _purged);
             _changed := NULL;
+            _discarded := NULL;
             _purged := NULL;
             EXIT WHEN clock_timestamp() > _deadline;
+            _affordable := (_index - 1) * date_part('epoch', _deadline - _began)
+                           / greatest(date_part('epoch', clock_timestamp() - _began), 1e-6);
             _task := lock_task(_task.id);
         END IF;
 
