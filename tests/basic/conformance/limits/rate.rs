@@ -55,6 +55,13 @@ async fn after_a_quiet_time_only_a_burst_starts_at_once(w: &World) {
     assert_eq!(started(w).await, 2);
 }
 
+async fn the_starts_of_all_groups_in_a_claim_count(w: &World) {
+    w.set_limits(at_most(Rate::per_hour(1).burst(3))).await;
+    w.enqueue_new((0..10).map(|group| task("a").group(group.to_string()).build()).collect()).await;
+    assert_eq!(w.claim(10).await.len(), 3);
+    assert_eq!(started(w).await, 0);
+}
+
 async fn waiting_tasks_keep_their_order_and_can_be_cancelled(w: &World) {
     w.set_limits(at_most(Rate::per_hour(1))).await;
     let ids = w.enqueue_many(4, || task("a")).await;
@@ -330,6 +337,7 @@ on_all_stores! {
     a_refused_call_whose_task_is_cancelled_starts_no_cooldown,
     starts_are_spread_evenly,
     after_a_quiet_time_only_a_burst_starts_at_once,
+    the_starts_of_all_groups_in_a_claim_count,
     waiting_tasks_keep_their_order_and_can_be_cancelled,
     it_applies_beside_a_concurrency_limit,
     a_rate_set_by_hand_goes_before_a_declared_one,

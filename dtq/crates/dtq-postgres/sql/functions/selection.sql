@@ -238,9 +238,11 @@ END $$;
 
 -- Counts starts towards the rates of a name and a group, as far as they have one. Returns when the group may start the
 -- next task, which is now if it has no rate, or if `_group` is empty.
-CREATE FUNCTION use_rates(_queue queues, _limits limits, _group text, _starts bigint) RETURNS timestamptz
+CREATE FUNCTION use_rates(_queue queues, _name text, _group text, _starts bigint) RETURNS timestamptz
 LANGUAGE plpgsql AS $$
 DECLARE
+    -- The caller's statement would not see what this function has written for an earlier group.
+    _limits limits := limits_of(_queue.id, _name);
     _gate gate;
 BEGIN
     IF _limits.rate IS NOT NULL THEN
@@ -275,8 +277,7 @@ DECLARE
 BEGIN
     WITH lanes AS (
         SELECT *, nextval('numbers') AS new_position,
-               CASE WHEN may_have_rate THEN use_rates(_queue, limits_of(_queue.id, name), group_name, starts)
-                    ELSE _now END AS next_start
+               CASE WHEN may_have_rate THEN use_rates(_queue, name, group_name, starts) ELSE _now END AS next_start
         FROM (SELECT name, group_name, level, count(*) AS starts, max(position) AS last_position,
                      min(batch_capacity) - count(*) AS missing, bool_or(may_have_rate) AS may_have_rate
               -- The lanes move to the back in the order of their last starts.

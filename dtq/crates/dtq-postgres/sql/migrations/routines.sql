@@ -9,7 +9,7 @@ DROP FUNCTION IF EXISTS first_of_each_name(claim, queues, int, int), start_unres
 DROP FUNCTION IF EXISTS
     append_entries(bigint, text[]), apply_action(tasks, action, bytea), concerns_others(boolean, boolean, boolean),
     prunable_size(tasks, bytea), record_change(tasks, text, status, status, bigint), release_keys(bigint[]),
-    save(tasks), wake(bigint, bigint),
+    save(tasks), use_rates(queues, limits, text, bigint), wake(bigint, bigint),
     change_task, delay, dequeue, discard_dead_letter, end_lost_attempt, fail, finish, finish_as_cancelled,
     finish_as_superseded, follow_up, make_ready, promote, promote_if_due, release_task, requeue, reschedule,
     return_to_front, revive, set_status, settle_successes, start_if_first, supersede, supersede_run CASCADE;
