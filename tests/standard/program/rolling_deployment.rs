@@ -161,7 +161,7 @@ async fn each_change_of_the_recipe_works_while_both_versions_run(w: &World) {
     let fixture = ProgramFixture::new(w);
     let _both = (start_version(&fixture, OLD, &[]).await, start_version(&fixture, NEW, &[]).await);
     for n in 0..10 {
-        // A new argument: the old version ignores it, and the new version runs tasks without it.
+        // A new argument: the old version leaves it to the new one, which also runs tasks without it.
         for arguments in [json!({ "name": "you" }), json!({ "name": "you", "politely": false })] {
             let greeting = enqueue::<String>(&fixture, "greet", arguments).await.result(TIMEOUT).await.unwrap();
             assert!(["1: hello you", "2: hello you"].contains(&greeting.as_str()), "{greeting}");

@@ -684,9 +684,7 @@ impl Executor {
         let failure = ended.failure().cloned();
         let transition = policy::decide(ended, lease.attempt, &delivery.policy, backoff, fastrand::f64());
         if let Some(failure) = failure {
-            if failure.kind == ErrorKind::Blocked {
-                *lock(&self.worker.blocked_at) = Some(Instant::now());
-            }
+            self.worker.head_start.record(&transition);
             log_failure(delivery, &failure, &transition);
         }
         transition

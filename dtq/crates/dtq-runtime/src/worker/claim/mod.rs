@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use activity::Activity;
-use dtq_core::internal::{boxed, lock};
+use dtq_core::internal::boxed;
 use dtq_core::store::{BATCH, ClaimKind, Result, WaitRequest};
 use functions::{Functions, ThreadRequest};
 use futures_util::stream::FuturesUnordered;
@@ -51,11 +51,6 @@ const MAX_ROUNDS: usize = 4;
 
 /// How long a stopping worker tries to notify another one.
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// For this long after a workflow was blocked here, an idle worker delays its claims of resumptions by [`HEAD_START`].
-/// Another worker, which may have the right version, then gets the workflow's retry.
-const RECENTLY_BLOCKED: Duration = Duration::from_millis(500);
-const HEAD_START: Duration = Duration::from_millis(50);
 
 impl ClaimLoop {
     /// Creates the claim loops of a worker. Each pool of slots has one for the queues that have only plain functions,
@@ -281,9 +276,7 @@ impl ClaimLoop {
             names.iter().flatten().filter_map(|name| self.queues.iter().position(|queue| queue.name == *name));
         let follows_wait = names.is_some() && self.capacity.free() > 0;
         state.record_wake_up(positions.collect(), follows_wait);
-        if !self.claims_tasks() && lock(&worker.blocked_at).is_some_and(|at| at.elapsed() < RECENTLY_BLOCKED) {
-            tokio::time::sleep(HEAD_START).await;
-        }
+        worker.head_start.give().await;
         Ok(())
     }
 }

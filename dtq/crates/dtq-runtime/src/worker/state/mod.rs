@@ -1,6 +1,7 @@
 //! The state that all loops and attempts of a worker share.
 
 pub(crate) mod capacity;
+mod head_start;
 pub(crate) mod isolation;
 pub(crate) mod leases;
 pub(crate) mod manifest;
@@ -10,17 +11,17 @@ pub(crate) mod unknown_tasks;
 
 use std::io;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use dtq_core::build;
 use dtq_core::internal::ids;
 use dtq_core::store::{Store, StoreError};
 use dtq_core::types::{QueueName, Timestamp, WorkerId, WorkerInfo};
 use tokio::sync::Semaphore;
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use self::head_start::HeadStart;
 use self::isolation::Isolation;
 use self::leases::OwnedLeases;
 use self::manifest::Manifest;
@@ -66,8 +67,7 @@ pub(crate) struct WorkerState {
     pub(crate) shared_outage: Arc<SharedOutage>,
     pub(crate) liveness: Liveness,
     pub(crate) pruner: Pruner,
-    /// When an attempt of a workflow was last blocked.
-    pub(crate) blocked_at: Mutex<Option<Instant>>,
+    pub(crate) head_start: HeadStart,
     /// Attempts, and other work that a shutdown waits for.
     pub(crate) tracker: TaskTracker,
     /// Fires at the first successful heartbeat, which shows that the connection for lease renewals works.
@@ -117,7 +117,7 @@ impl WorkerState {
             shared_outage: Arc::default(),
             liveness: Liveness::new(config.stall_timeout),
             pruner: Pruner::new(config.retention_size),
-            blocked_at: Mutex::default(),
+            head_start: HeadStart::default(),
             tracker: TaskTracker::new(),
             can_renew: CancellationToken::new(),
             stopping: CancellationToken::new(),
