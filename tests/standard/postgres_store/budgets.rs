@@ -6,7 +6,9 @@ use std::time::Duration;
 use dtq::store::{BATCH, RequeueFrom, Settlement, Target, TaskAction, Transition};
 use dtq::types::Delivery;
 use dtq::{Flow, PostgresOptions, TaskError};
-use dtq_tests::{ProgramFixture, SqlSession, TIMEOUT, WorkerFixture, World, drains, failure, lasting, task};
+use dtq_tests::{
+    ProgramFixture, SqlSession, TIMEOUT, WorkerFixture, World, drains, eventually, failure, lasting, task,
+};
 
 use super::{KINDS, own_server, url_of};
 
@@ -211,4 +213,28 @@ async fn a_batch_stays_within_its_statements_and_row_versions() {
         }
     }
     assert_eq!(excesses, []);
+}
+
+/// Postgres plans an SQL function for each call unless it can inline it, and only then counts its calls.
+#[tokio::test]
+async fn an_enqueue_in_sql_stays_within_its_statements_and_plans_none() {
+    const CALLS: usize = 100;
+    let (server, admin) = own_server(&[SETTINGS[0], "pg_stat_statements.track=all", "track_functions=all"]);
+    admin.run("CREATE EXTENSION pg_stat_statements");
+    let worker = ProgramFixture::at(url_of(&server, "jobs")).worker(&[]).await;
+    eventually("the task is declared", async || admin.run("SELECT name FROM dtq.definitions").pop()).await;
+    worker.signal("TERM");
+    worker.exits().await;
+
+    admin.run(&format!(
+        "BEGIN; SELECT pg_stat_statements_reset();
+         SELECT dtq.enqueue('quick', jsonb_build_object('n', n)) FROM generate_series(1, {CALLS}) AS n"
+    ));
+    let statements = admin.run("SELECT sum(calls) FROM pg_stat_statements WHERE NOT toplevel").remove(0);
+    assert!((CALLS..=12 * CALLS).contains(&statements.parse().unwrap()), "{statements}");
+    let planned = admin.run(&format!(
+        "SELECT funcname FROM pg_stat_xact_user_functions JOIN pg_proc ON oid = funcid
+         WHERE calls >= {CALLS} AND prolang = (SELECT oid FROM pg_language WHERE lanname = 'sql')"
+    ));
+    assert_eq!(planned, [""; 0]);
 }

@@ -35,41 +35,50 @@ END $$;
 CREATE FUNCTION checked_arguments(_definition jsonb, _given jsonb, OUT _arguments argument[]) LANGUAGE plpgsql AS $$
 DECLARE
     _max_payload constant int := 1 << 20;  -- the default of `ClientLimits::max_payload`
-    _prefix pg_catalog.text := format('task %s: ', _definition -> 'name');
-    _declared pg_catalog.record;
+    _problem pg_catalog.text := CASE
+        WHEN jsonb_typeof(_given) IS DISTINCT FROM 'object' THEN
+            'the arguments must be a JSON object, with a field for each'
+        ELSE json_error(_given, _max_payload, _outer_levels => 1) END;
+    _declared pg_catalog.jsonb;
+    _name pg_catalog.text;
     _argument @schema@.argument;
     _count int;
 BEGIN
-    PERFORM reject(_prefix || CASE
-        WHEN jsonb_typeof(_given) IS DISTINCT FROM 'object' THEN
-            'the arguments must be a JSON object, with a field for each'
-        ELSE json_error(_given, _max_payload, _outer_levels => 1) END);
-    PERFORM reject(format('%sunknown argument %s; the task takes %s',
-                          _prefix, to_json(name), _definition -> 'arguments'))
-    FROM jsonb_object_keys(_given) AS name
-    WHERE NOT (_definition -> 'arguments' ? name OR _definition -> 'argument_aliases' ? name);
+    -- A trigger may call this for each of many rows, so a correct call runs no query.
+    IF _problem IS NULL AND NOT _definition -> 'arguments' @> jsonb_path_query_array(_given, '$.keyvalue().key') THEN
+        _problem := format('unknown argument %s; the task takes %s', to_json(name), _definition -> 'arguments')
+        FROM jsonb_object_keys(_given) AS name
+        WHERE NOT (_definition -> 'arguments' ? name OR _definition -> 'argument_aliases' ? name) LIMIT 1;
+    END IF;
 
     _arguments := '{}';
-    FOR _declared IN
-        SELECT *
-        FROM jsonb_to_recordset(_definition -> 'argument_types') AS own (names text[], type text, has_default boolean)
-    LOOP
-        _argument.name := _declared.names[1];
-        _argument.type := regexp_replace(_declared.type, '[[:alnum:]_]*::| ', '', 'g');
-        _argument.is_nullable := _argument.type LIKE 'Option<%';
-        _argument.type := coalesce(substring(_argument.type, '^Option<(.*)>$'), _argument.type);
-        SELECT (array_agg(_given -> name))[1], count(*) INTO _argument.value, _count
-        FROM unnest(_declared.names) AS name WHERE _given ? name;
+    FOR _index IN 0..coalesce(jsonb_array_length(_definition -> 'argument_types'), 0) - 1 LOOP
+        EXIT WHEN _problem IS NOT NULL;
+        _declared := _definition -> 'argument_types' -> _index;
+        _argument := ROW(_declared #>> '{names,0}', regexp_replace(_declared ->> 'type', '[[:alnum:]_]*::| ', '', 'g'),
+                         false, NULL);
+        IF _argument.type LIKE 'Option<%>' THEN
+            _argument.is_nullable := true;
+            _argument.type := left(substr(_argument.type, length('Option<') + 1), -1);
+        END IF;
+        _count := 0;
+        FOR _alias IN 0..jsonb_array_length(_declared -> 'names') - 1 LOOP
+            _name := _declared -> 'names' ->> _alias;
+            _count := _count + (_given ? _name)::int;
+            _argument.value := coalesce(_argument.value, _given -> _name);
+        END LOOP;
 
-        PERFORM reject(format('%sthe argument "%s" ', _prefix, _argument.name) || CASE
+        _problem := format('the argument "%s" ', _argument.name) || CASE
             WHEN _count > 1 THEN 'is given under several of its names; use only one'
-            WHEN _count = 0 THEN CASE WHEN NOT (_argument.is_nullable OR _declared.has_default) THEN 'is missing' END
+            WHEN _count = 0 THEN
+                CASE WHEN NOT _argument.is_nullable AND _declared -> 'has_default' = 'false' THEN 'is missing' END
             WHEN _argument.is_nullable AND _argument.value = 'null' THEN NULL
             WHEN _definition -> 'secret_arguments' ? _argument.name THEN
                 'is a secret, which SQL cannot encrypt; pass an id instead, or enqueue from Rust'
-            ELSE 'must be ' || expected_value(_argument.type, _argument.value) END);
+            ELSE 'must be ' || expected_value(_argument.type, _argument.value) END;
         _arguments := _arguments || _argument;
     END LOOP;
+    PERFORM reject(format('task %s: ', _definition -> 'name') || _problem);
 END $$;
 
 -- Returns the size of JSON without the spaces that Postgres writes between its values, as other callers send it.
@@ -82,15 +91,21 @@ RETURN (SELECT octet_length(_json) - sum(length(part) - length(replace(part, ' '
 
 -- Returns why arguments or a signal cannot be stored, or NULL if they can. See `stored_secrets::reject` and
 -- `codec::MAX_DEPTH`. The object around the arguments is an outer level, which does not count.
-CREATE FUNCTION json_error(_value jsonb, _max_bytes int, _outer_levels int DEFAULT 0) RETURNS text IMMUTABLE
-RETURN CASE WHEN octet_length(_value::text) > _max_bytes AND compact_size(_value::text) > _max_bytes THEN
-                format('the JSON exceeds %s bytes; store the data in a table, and pass its id', _max_bytes)
-            WHEN _value @? format('strict $.**{%s} ? (@.type() == "array" || @.type() == "object")',
-                                  127 + _outer_levels)::jsonpath THEN
-                'the JSON is nested more than 127 levels deep; flatten it'
-            WHEN _value @? '$.**."$secret"' OR _value @? '$.**."$serde_json::private::RawValue"' THEN
-                'the JSON has a reserved field such as "$secret"; rename it'
-       END;
+CREATE FUNCTION json_error(_value jsonb, _max_bytes int, _outer_levels int DEFAULT 0) RETURNS text
+LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+    IF octet_length(_value::text) > _max_bytes THEN
+        IF compact_size(_value::text) > _max_bytes THEN
+            RETURN format('the JSON exceeds %s bytes; store the data in a table, and pass its id', _max_bytes);
+        END IF;
+    END IF;
+    RETURN CASE
+        WHEN _value @? format('strict $.**{%s} ? (@.type() == "array" || @.type() == "object")',
+                              127 + _outer_levels)::pg_catalog.jsonpath THEN
+            'the JSON is nested more than 127 levels deep; flatten it'
+        WHEN _value @? '$.**."$secret"' OR _value @? '$.**."$serde_json::private::RawValue"' THEN
+            'the JSON has a reserved field such as "$secret"; rename it' END;
+END $$;
 
 -- Like `float_text` in canonical.rs.
 CREATE FUNCTION float_text(_number float8) RETURNS text LANGUAGE plpgsql IMMUTABLE SET extra_float_digits = 1 AS $$

@@ -24,9 +24,10 @@ CREATE TYPE call AS (
 
 CREATE FUNCTION is_new_task(_outcome json) RETURNS boolean IMMUTABLE RETURN json_typeof(_outcome) = 'string';
 
--- Returns when a call's task becomes ready: now, unless it has a delay or a later time.
+-- Returns when a call's task becomes ready: now, unless it has a delay or a later time. It uses `_now` only once, so
+-- Postgres can inline it with any argument, instead of planning it for each call.
 CREATE FUNCTION due_time(_call call, _now timestamptz) RETURNS timestamptz STABLE
-RETURN greatest(_now, _now + millis(_call.delay_ms), from_millis(_call.due_at_ms));
+RETURN greatest(_now + greatest(millis(_call.delay_ms), '0'), from_millis(_call.due_at_ms));
 
 -- Returns NULL if the call has no time to live. That began `age_ms` ago, if the call comes from a transaction.
 CREATE FUNCTION expiry_of(_call call, _now timestamptz) RETURNS timestamptz STABLE

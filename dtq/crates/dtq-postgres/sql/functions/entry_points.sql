@@ -36,9 +36,10 @@ END $$;
 DECLARE
     -- In which queues an operation first catches up (requests.sql).
     _none constant text := 'NULL';
-    _own constant text := 'ARRAY[_name]';
-    _with_steps constant text := $$
-        _name || CASE WHEN _request -> 'other_queues' <> '[]' THEN texts(_request -> 'other_queues') ELSE '{}' END $$;
+    _own constant text := 'CASE WHEN first_commit(_queue) IS NOT NULL THEN ARRAY[_name] END';
+    _with_steps constant text := format($$
+        CASE WHEN _request -> 'other_queues' <> '[]' THEN _name || texts(_request -> 'other_queues') ELSE %s END $$,
+        _own);
     _listed constant text := $$ texts(_request -> 'queues') $$;
     _operation record;
 BEGIN
