@@ -90,8 +90,8 @@ CREATE TABLE IF NOT EXISTS claim_states (
     rate_used_to   timestamptz,                  -- see gates.sql
     rate_used_at   timestamptz,
     rate_interval  bigint,
-    groups_second  int[] NOT NULL DEFAULT '{}',  -- the levels whose groups or begun work go second in the next
-                                                 -- claim
+    groups_second  int[] NOT NULL DEFAULT '{}',  -- a level for each claim of its cycle in which its groups or its
+                                                 -- begun work have gone first
     suspects_after bigint NOT NULL DEFAULT 0     -- the position at which the search for a suspect continues
 ) WITH (fillfactor = 20);
 

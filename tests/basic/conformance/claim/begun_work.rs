@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{BATCH, Claim, TaskQuery};
+use dtq::store::{BATCH, Claim, TaskQuery, Transition};
 use dtq::types::limits::LimitChanges;
 use dtq::types::{Delivery, Status, WorkflowStep};
 use dtq_tests::workflow_requests::first_advance;
@@ -45,19 +45,34 @@ fn only(started: &str, names: &str) -> String {
     started.chars().filter(|name| names.contains(*name)).collect()
 }
 
-async fn steps_and_other_tasks_each_get_half_and_keep_their_order(w: &World) {
+async fn steps_get_seven_of_eight_starts_and_each_kind_keeps_its_order(w: &World) {
     enqueue(w, tasks("abbabaabba")).await;
-    fan_out(w, tasks("sttsstsstt")).await;
-    for (claims, size, others, steps) in [(2, 1, "a", "s"), (1, 4, "bb", "tt"), (2, 3, "aba", "sst")] {
+    let seven = "sttssts";
+    fan_out(w, tasks(&seven.repeat(7))).await;
+    for (claims, size, others) in [(8, 1, "a"), (1, 16, "bb"), (8, 3, "aba")] {
         let started = starts(w, claims, size).await;
-        assert_eq!([only(&started, "ab"), only(&started, "st")], [others, steps], "claims of {size}");
+        let expected = [others, &seven.repeat(others.len())];
+        assert_eq!([only(&started, "ab"), only(&started, "st")], expected, "claims of {size}");
     }
 }
 
+async fn a_limit_that_steps_share_with_other_tasks_starves_neither(w: &World) {
+    w.set_limits(LimitChanges::new().task_concurrency("s", 1)).await;
+    let others = w.enqueue_many(16, || task("s")).await;
+    fan_out(w, tasks(&"s".repeat(16))).await;
+    let mut started_others = 0;
+    for _ in 0..16 {
+        let delivery = w.claim(10).await.remove(0);
+        started_others += usize::from(others.contains(&delivery.lease.task_id));
+        w.settle_to(&delivery, Transition::Succeeded { result: None }, Status::Succeeded).await;
+    }
+    assert_eq!(started_others, 2);
+}
+
 async fn a_fan_out_does_not_hold_up_later_tasks_and_takes_the_slots_that_they_leave(w: &World) {
-    fan_out(w, tasks(&"s".repeat(20))).await;
+    fan_out(w, tasks(&"s".repeat(32))).await;
     enqueue(w, tasks("aaa")).await;
-    assert_eq!(only(&starts(w, 4, 1).await, "a"), "aa");
+    assert_eq!(only(&starts(w, 16, 1).await, "a"), "aa");
     let reply = w.claim_with(claim_request(10)).await;
     assert_eq!((only(&names(&reply.deliveries), "a").len(), reply.deliveries.len(), reply.more), (1, 10, true));
     let reply = w.claim_with(claim_request(9)).await;
@@ -74,10 +89,10 @@ async fn priorities_come_first(w: &World) {
 
 async fn groups_keep_their_half_and_their_steps_take_turns(w: &World) {
     enqueue(w, tasks("aaaaaaaa").chain(tasks("gggggggg").map(|task| task.group("one")))).await;
-    fan_out(w, tasks("ssssssss").chain(tasks("hhhhhhhh").map(|task| task.group("two")))).await;
-    for (claims, size) in [(8, 1), (1, 8)] {
+    fan_out(w, tasks(&"s".repeat(16)).chain(tasks("hhhhhhhh").map(|task| task.group("two")))).await;
+    for (claims, size) in [(16, 1), (1, 16)] {
         let started = starts(w, claims, size).await;
-        assert_eq!(["a", "s", "g", "h"].map(|name| only(&started, name).len()), [2; 4], "{started}");
+        assert_eq!(["a", "s", "g", "h"].map(|name| only(&started, name).len()), [1, 7, 4, 4], "{started}");
     }
 }
 
@@ -115,8 +130,9 @@ async fn running_steps_do_not_count_towards_the_latency(w: &World) {
 }
 
 on_all_stores! {
-    steps_and_other_tasks_each_get_half_and_keep_their_order,
+    steps_get_seven_of_eight_starts_and_each_kind_keeps_its_order,
     a_fan_out_does_not_hold_up_later_tasks_and_takes_the_slots_that_they_leave,
+    a_limit_that_steps_share_with_other_tasks_starves_neither,
     priorities_come_first,
     groups_keep_their_half_and_their_steps_take_turns,
     limits_and_unknown_names_apply_to_steps,

@@ -72,9 +72,14 @@ pub trait TaskStore: Send + Sync {
     /// a time. A batch may take several claims to fill. If tasks with and without a group are ready, each kind gets
     /// half of the starts. Reclaimed tasks bypass the round-robin.
     ///
-    /// The tasks without a group share their starts in the same way: half go to *begun work*, and half to the other
-    /// tasks, each oldest first. Begun work is the tasks that steps have created, and the started workflows that wait
-    /// in their priority. A kind that has no task to start leaves its share to the others.
+    /// Of the starts without a group, seven in eight go to *begun work*, and one to the other tasks, each oldest first.
+    /// Begun work is the tasks that steps have created, and the started workflows that wait in their priority. A
+    /// workflow begins with one start and then needs one for each step, so an even split would let a whole backlog
+    /// begin before much of it has finished.
+    ///
+    /// Both splits follow a *cycle* of two or eight claims. The groups or the begun work go first in all but the last,
+    /// so that a limit which both sides share starves neither. A side that has no task to start leaves its share to the
+    /// other.
     ///
     /// In a paused queue only phase 2 applies, and [`ClaimReply::paused`] is true. Delayed tasks, schedules and lost
     /// tasks are processed after the queue is resumed.

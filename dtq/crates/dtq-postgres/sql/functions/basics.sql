@@ -64,12 +64,13 @@ CREATE FUNCTION after_all_names() RETURNS text IMMUTABLE RETURN chr(127);
 --   -1        suspects
 --   0         the front: tasks that return after a reclaim or `rate_limited`
 --   1 to 10   the priorities 9 to 0
---   11 to 20  their begun work (see `TaskStore::claim`), which shares the starts of the level `level_of(0)` below it
+--   11 to 20  their begun work (see `TaskStore::claim`)
 CREATE FUNCTION level_of(_priority int) RETURNS int IMMUTABLE RETURN 10 - _priority;
 CREATE FUNCTION first_level() RETURNS int IMMUTABLE RETURN -3;
 CREATE FUNCTION suspect_level() RETURNS int IMMUTABLE RETURN -1;
 CREATE FUNCTION front_level() RETURNS int IMMUTABLE RETURN 0;
-CREATE FUNCTION last_level() RETURNS int IMMUTABLE RETURN 2 * level_of(0);
+CREATE FUNCTION begun_level(_level int) RETURNS int IMMUTABLE RETURN _level + level_of(0);
+CREATE FUNCTION last_level() RETURNS int IMMUTABLE RETURN begun_level(level_of(0));
 
 CREATE FUNCTION public_id_of(_queue text, _priority int, _at timestamptz, _id bigint) RETURNS text STABLE
 RETURN concat(_queue, ':', _priority, '-', to_millis(_at), '-', _id);

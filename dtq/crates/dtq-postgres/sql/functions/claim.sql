@@ -389,7 +389,7 @@ BEGIN
             SELECT FROM manifests WHERE queue = _queue.name AND hash = _claim.manifest);
     END IF;
     _has_lost_tasks := _claim.reclaim_until_ms IS NOT NULL AND (_lease_end <= clock()) IS TRUE;
-    _has_begun_work := has_ungrouped(_queue, _first_level => level_of(0) + 1);
+    _has_begun_work := has_ungrouped(_queue, _first_level => begun_level(1));
 
     _needs_lock := (
         _claim.owned_leases IS NOT NULL                                       -- a reply may have been lost
@@ -413,7 +413,7 @@ BEGIN
 
     -- Tasks of the other kind may have arrived meanwhile, and their levels are not in the order of the priorities.
     IF _has_begun_work THEN
-        _claim := start_unrestricted(_claim, _queue, last_level(), _claim.slots, _first_level => level_of(0) + 1);
+        _claim := start_unrestricted(_claim, _queue, last_level(), _claim.slots, _first_level => begun_level(1));
     ELSE
         _claim := start_unrestricted(_claim, _queue, level_of(0), _claim.slots);
     END IF;

@@ -114,7 +114,7 @@ BEGIN
             IF _call.group_name <> '' THEN
                 _lanes := _lanes || (_call.name, _call.group_name, _new.level, _new.new_position)::lane;
             ELSIF _call.is_step THEN
-                _new.level := _new.level + level_of(0);  -- it is begun work
+                _new.level := begun_level(_new.level);
             END IF;
         ELSIF _new.due_at < 'infinity' THEN
             _new.status := 'delayed';

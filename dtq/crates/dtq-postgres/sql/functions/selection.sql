@@ -517,17 +517,19 @@ BEGIN
 END $$;
 
 -- Splits `_count` slots of a priority's level between two *sides*: the first of `_kinds`, and the rest of them, which
--- split their share in the same way. One side gets half of the slots, the other side the rest, and the first whatever
--- is still free. The sides alternate in going first.
+-- split their share in the same way. One side gets its share, the other side the rest, and the first whatever is still
+-- free.
 CREATE FUNCTION share_slots(INOUT _claim claim, _queue queues, _level int, _count int, _kinds text[])
 LANGUAGE plpgsql AS $$
 DECLARE
-    _own_level int := CASE _kinds[1] WHEN 'begun' THEN _level + level_of(0) ELSE _level END;
+    _own_level int := CASE _kinds[1] WHEN 'begun' THEN begun_level(_level) ELSE _level END;
+    _cycle int := CASE _kinds[1] WHEN 'begun' THEN 8 ELSE 2 END;
+    _turn int;
     _goes_first boolean;
     _first text[];
     _slots_before int := _claim.slots;
     _slots_to_leave int := _claim.slots - _count;
-    _half int := (_count + 1) / 2;
+    _share int;
     _used_by_first int;
     _skips_after_first int;
 BEGIN
@@ -535,9 +537,11 @@ BEGIN
         _claim := start_kind(_claim, _queue, _own_level, _count, _kinds[1]);
         RETURN;
     END IF;
-    _goes_first := _own_level <> ALL (groups_second) FROM claim_states WHERE queue = _queue.id;
+    _turn := cardinality(array_positions(groups_second, _own_level)) FROM claim_states WHERE queue = _queue.id;
+    _goes_first := _turn + 1 < _cycle;
     _first := CASE WHEN _goes_first THEN _kinds[:1] ELSE _kinds[2:] END;
-    _claim := share_slots(_claim, _queue, _level, _half, _first);
+    _share := CASE WHEN _goes_first THEN _count - (_count + _turn) / _cycle ELSE (_count + _turn) / _cycle END;
+    _claim := share_slots(_claim, _queue, _level, _share, _first);
     _used_by_first := _slots_before - _claim.slots;
     IF _used_by_first > 0 THEN
         UPDATE claim_states
@@ -553,7 +557,7 @@ BEGIN
                           CASE WHEN _goes_first THEN _kinds[2:] ELSE _kinds[:1] END);
     _claim.skips_left := least(_claim.skips_left, _skips_after_first);
 
-    IF _used_by_first = _half THEN
+    IF _used_by_first = _share THEN
         _claim := share_slots(_claim, _queue, _level, _claim.slots - _slots_to_leave, _first);
     END IF;
 END $$;
@@ -585,8 +589,9 @@ BEGIN
         SELECT level, array_agg(kind ORDER BY kind = 'begun') || '{other}' FROM (
             SELECT level, 'grouped' AS kind FROM rotations(_queue)
             UNION
-            SELECT own - level_of(0), 'begun' FROM generate_series(level_of(0) + 1, last_level()) AS own
-            WHERE (SELECT true FROM queued_at(_queue, own, _has_group => false) ORDER BY position LIMIT 1)) AS shared
+            SELECT own, 'begun' FROM generate_series(level_of(9), level_of(0)) AS own
+            WHERE (SELECT true FROM queued_at(_queue, begun_level(own), _has_group => false)
+                   ORDER BY position LIMIT 1)) AS shared
         GROUP BY level ORDER BY level
     LOOP
         IF has_ungrouped(_queue, _last_level => _level - 1) THEN

@@ -48,7 +48,7 @@ BEGIN
                         WHEN _task.workflow_started THEN resumption_level(_task.cancel_reason IS NOT NULL)
                         ELSE level_of(_task.priority) END;
     IF (_task.is_step OR _task.workflow_started) AND _task.group_name = '' AND _task.level > front_level() THEN
-        _task.level := level_of(_task.priority) + level_of(0);  -- it is begun work
+        _task.level := begun_level(level_of(_task.priority));
     END IF;
     _task.position := coalesce(_position, nextval('numbers'));
 END $$;

@@ -5,7 +5,8 @@
 -- are served round-robin. The `begun` work is always parked, and starts oldest first. So do the `other` tasks, whether
 -- they are parked or not.
 --
---   turn   a digit for each priority whose groups go second in the next claim, and a letter (a to j) for its begun work
+--   turn   the position in each cycle, as a number of characters: a digit for the groups of a priority, and a letter
+--          (a to j) for its begun work
 
 local config = require('limits/config')
 local delivery = require('delivery')
@@ -156,50 +157,46 @@ local function start_grouped(q, claim, priority)
   until #round == 0
 end
 
--- Returns whether the kind with this character in `turn` goes second.
-local function goes_second(claim, mark)
-  return string.find(claim.turns, mark, 1, true) ~= nil
-end
+-- The length of each kind's cycle, see `TaskStore::claim`.
+local CYCLES = { grouped = 2, begun = 8 }
 
--- Lets the other side go first in the next claim.
-local function swap_sides(q, claim, mark)
-  if goes_second(claim, mark) then
-    claim.turns = string.gsub(claim.turns, mark, '')
-  else
-    claim.turns = claim.turns .. mark
-  end
-
-  if claim.turns == '' then
+local function write_turns(q, claim, turns)
+  claim.turns = turns
+  if turns == '' then
     redis.call('DEL', q.root .. 'turn')
   else
-    redis.call('SET', q.root .. 'turn', claim.turns)
+    redis.call('SET', q.root .. 'turn', turns)
   end
 end
 
 -- Splits the slots of a priority between two *sides*: the first of `kinds`, and the rest of them, which split their
--- share in the same way. The first side gets half of the slots, then the second side gets the rest, and then the first
--- side gets any that remain. The sides alternate in going first. Returns false if the claim may be full.
+-- share in the same way. One side gets its share, then the other side gets the rest, and then the first side gets any
+-- that remain. Returns false if the claim may be full.
 local function share_slots(q, claim, priority, kinds)
   local kind = kinds[1]
   if #kinds == 1 then return (kind == 'grouped' and start_grouped or start_ungrouped)(q, claim, priority, kind) end
   local mark = kind == 'begun' and string.char(string.byte('a') + priority) or priority
+  local _, turn = string.gsub(claim.turns, mark, '')
+  local ends_cycle = turn + 1 >= CYCLES[kind]
   local first, second = { kind }, { unpack(kinds, 2) }
-  if goes_second(claim, mark) then first, second = second, first end
+  local reserved = math.floor((claim.slots + turn) / CYCLES[kind])
+  if ends_cycle then first, second, reserved = second, first, claim.slots - reserved end
 
   local slots_before = claim.slots
-  local reserved = math.floor(claim.slots / 2)
   claim.slots = claim.slots - reserved
   share_slots(q, claim, priority, first)
-  local has_used_its_half = claim.slots == 0
+  local has_used_its_share = claim.slots == 0
   local skips_after_first = claim.skips_left
   claim.slots = claim.slots + reserved
   local has_started_any = claim.slots < slots_before
-  if has_started_any then swap_sides(q, claim, mark) end
+  if has_started_any then
+    write_turns(q, claim, ends_cycle and string.gsub(claim.turns, mark, '') or claim.turns .. mark)
+  end
 
   claim.skips_left = queue.BATCH -- Many tasks to park or to drop on one side must not delay the other.
   share_slots(q, claim, priority, second)
   claim.skips_left = math.min(claim.skips_left, skips_after_first)
-  if has_used_its_half then share_slots(q, claim, priority, first) end
+  if has_used_its_share then share_slots(q, claim, priority, first) end
   return delivery.capacity(claim) > 0
 end
 

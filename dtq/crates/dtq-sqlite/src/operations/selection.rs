@@ -98,27 +98,32 @@ struct Selection<'a, 'b> {
 
 impl Selection<'_, '_> {
     /// Splits the slots of a priority between two *sides*: the first of `kinds`, and the rest of them, which split
-    /// their share in the same way. One side gets half of the slots, then the other side takes what it can, and the
-    /// first gets the rest. The sides alternate in going first, so that neither starves.
+    /// their share in the same way. One side gets its share, then the other side takes what it can, and the first gets
+    /// the rest.
     fn share_slots(&mut self, txn: &mut QueueTxn<'_>, priority: Priority, kinds: &[Kind]) -> JobResult<()> {
         let at = |sequence| place(priority, sequence);
-        let bit = match kinds {
+        let (cycle, shift) = match kinds {
             [Kind::Grouped] => return self.start_grouped(txn, priority),
             [Kind::Begun] => return self.start_ungrouped(txn, at(BEGUN)..=at(SEQUENCE_MASK)).map(drop),
             [Kind::Other] => return self.start_ungrouped(txn, 0..=at(BEGUN - 1)).map(drop),
-            [Kind::Begun, ..] => 1 << (10 + priority.level()),
-            _ => 1 << priority.level(),
+            [Kind::Begun, ..] => (8, 10 + 3 * priority.level()),
+            _ => (2, priority.level()),
         };
-        let (own, rest) = kinds.split_at(1);
-        let (first, second) = if txn.queue.state.groups_first & bit != 0 { (own, rest) } else { (rest, own) };
+        let turns_left = usize::try_from(txn.queue.state.turns_left >> shift).unwrap_or_default() % cycle;
         let slots = self.claimed.free_slots();
+        let share_of_rest = (slots + cycle - 1 - turns_left) / cycle;
+        let (own, rest) = kinds.split_at(1);
+        let (first, second, reserved, change) = match turns_left {
+            0 => (rest, own, slots - share_of_rest, cycle as i64 - 1),
+            _ => (own, rest, share_of_rest, -1),
+        };
         let has_ungrouped = self.limits.has_parked_without_group() || txn.queue.has_queued(txn.conn, 0..=PARKED - 1)?;
-        let reserved = if has_ungrouped { slots / 2 } else { 0 };
+        let reserved = if has_ungrouped { reserved } else { 0 };
         self.claimed.max -= reserved;
         self.share_slots(txn, priority, first)?;
         self.claimed.max += reserved;
         if self.claimed.free_slots() < slots {
-            txn.queue.state.groups_first ^= bit;
+            txn.queue.state.turns_left += change << shift;
         }
 
         // Many tasks to park or to end on one side must not delay the other.

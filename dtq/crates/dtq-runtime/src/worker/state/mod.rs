@@ -10,8 +10,8 @@ pub(crate) mod slots;
 pub(crate) mod unknown_tasks;
 
 use std::io;
-use std::sync::atomic::AtomicBool;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use dtq_core::build;
 use dtq_core::internal::ids;
