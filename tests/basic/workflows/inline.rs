@@ -359,9 +359,7 @@ async fn a_workflow_that_waits_for_a_slot_keeps_its_timers_signals_timeout_and_t
     assert_eq!(ticking.result(TIMEOUT).await.unwrap(), "step");
     last.result(TIMEOUT).await.unwrap();
     assert_eq!(starts().await, starts_before + 1);
-    // Begun work and other tasks take turns, and either may go first.
-    let notes = fixture.probe.notes().join(" ");
-    assert!(["occupies later step last", "occupies step later last"].contains(&notes.as_str()), "{notes}");
+    assert_eq!(fixture.probe.notes(), ["occupies", "step", "later", "last"]);
     worker.stop().await;
 }
 

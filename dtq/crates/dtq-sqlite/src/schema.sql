@@ -42,8 +42,8 @@ CREATE TABLE queue_states (
     rate_used_at  INTEGER NOT NULL DEFAULT 0, -- the last start that counted towards the rate
     rate_interval INTEGER NOT NULL DEFAULT 0, -- the microseconds between two starts under the rate of that time
     by_name       INTEGER NOT NULL DEFAULT 0, -- 1: a task name has a limit or parked tasks
-    groups_first  INTEGER NOT NULL DEFAULT 1023, -- for each priority, in how many more claims its groups go first (1 bit)
-                                                 -- and its begun work (3 bits, from the 11th on): selection.rs
+    groups_first  INTEGER NOT NULL DEFAULT 1023, -- a bit for each priority whose groups go first in the next claim,
+                                                 -- then three for the cycle of its begun work: selection.rs
     schedules_at  INTEGER,                    -- the earliest check_at of its schedules
     retained_bytes INTEGER NOT NULL DEFAULT 0, -- the size of the records that may be pruned
     prune_from    INTEGER NOT NULL DEFAULT 0, -- none of these records has a lower key

@@ -44,7 +44,7 @@ DECLARE
     _argument @schema@.argument;
     _count int;
 BEGIN
-    -- A trigger may call this for each of many rows, so a correct call runs no query.
+    -- A trigger may call this for each of many rows, so it runs a query only for an alias or an error.
     IF _problem IS NULL AND NOT _definition -> 'arguments' @> jsonb_path_query_array(_given, '$.keyvalue().key') THEN
         _problem := format('unknown argument %s; the task takes %s', to_json(name), _definition -> 'arguments')
         FROM jsonb_object_keys(_given) AS name
@@ -78,7 +78,9 @@ BEGIN
             ELSE 'must be ' || expected_value(_argument.type, _argument.value) END;
         _arguments := _arguments || _argument;
     END LOOP;
-    PERFORM reject(format('task %s: ', _definition -> 'name') || _problem);
+    IF _problem IS NOT NULL THEN
+        PERFORM reject(format('task %s: %s', _definition -> 'name', _problem));
+    END IF;
 END $$;
 
 -- Returns the size of JSON without the spaces that Postgres writes between its values, as other callers send it.

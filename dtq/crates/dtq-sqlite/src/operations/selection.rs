@@ -109,13 +109,14 @@ impl Selection<'_, '_> {
             [Kind::Begun, ..] => (8, 10 + 3 * priority.level()),
             _ => (2, priority.level()),
         };
-        let turns_left = usize::try_from(txn.queue.state.turns_left >> shift).unwrap_or_default() % cycle;
+        let turn = usize::from((txn.queue.state.turns >> shift).to_le_bytes()[0]) % cycle;
         let slots = self.claimed.free_slots();
-        let share_of_rest = (slots + cycle - 1 - turns_left) / cycle;
+        let share_of_rest = (slots + turn) / cycle;
         let (own, rest) = kinds.split_at(1);
-        let (first, second, reserved, change) = match turns_left {
-            0 => (rest, own, slots - share_of_rest, cycle as i64 - 1),
-            _ => (own, rest, share_of_rest, -1),
+        let (first, second, reserved, change) = if turn + 1 < cycle {
+            (own, rest, share_of_rest, 1)
+        } else {
+            (rest, own, slots - share_of_rest, -(turn as i64))
         };
         let has_ungrouped = self.limits.has_parked_without_group() || txn.queue.has_queued(txn.conn, 0..=PARKED - 1)?;
         let reserved = if has_ungrouped { reserved } else { 0 };
@@ -123,7 +124,7 @@ impl Selection<'_, '_> {
         self.share_slots(txn, priority, first)?;
         self.claimed.max += reserved;
         if self.claimed.free_slots() < slots {
-            txn.queue.state.turns_left += change << shift;
+            txn.queue.state.turns += change << shift;
         }
 
         // Many tasks to park or to end on one side must not delay the other.

@@ -18,6 +18,9 @@ use crate::limits::rate::usage_at;
 use crate::task_format::{BEGUN, LocalId, sql_int, status_code};
 use crate::waiters::Wake;
 
+/// The bits of `groups_first` that are stored inverted: those of the groups.
+const INVERTED_TURNS: i64 = 1023;
+
 /// The first number that a queue assigns. SQLite stores numbers from here to 2^47 in six bytes, so the columns keep
 /// their width.
 pub(crate) const FIRST_SEQUENCE: i64 = 1 << 31;
@@ -35,7 +38,8 @@ pub(crate) struct QueueState {
     pub(crate) rate_usage: RateUsage,
     /// True if a task name has a limit, a cooldown or parked tasks, so that claims must read the table `limits`.
     pub(crate) by_name: bool,
-    pub(crate) turns_left: i64,
+    /// The position in each cycle of `selection.rs`.
+    pub(crate) turns: i64,
     pub(crate) schedules_at: Option<i64>,
     pub(crate) retained: u64,
     pub(crate) prune_from: i64,
@@ -73,7 +77,7 @@ impl QueueState {
             resuming: row.get(col!("resuming"))?,
             rate_usage: usage_at(row, col!("tat"))?,
             by_name: row.get(col!("by_name"))?,
-            turns_left: row.get(col!("groups_first"))?,
+            turns: row.get::<i64>(col!("groups_first"))? ^ INVERTED_TURNS,
             schedules_at: row.get(col!("schedules_at"))?,
             retained: row.get(col!("retained_bytes"))?,
             prune_from: row.get(col!("prune_from"))?,
@@ -108,7 +112,7 @@ impl QueueState {
             rate_used_at: self.rate_usage.used_at.as_millis(),
             rate_interval: self.rate_usage.interval,
             by_name: self.by_name,
-            groups_first: self.turns_left,
+            groups_first: self.turns ^ INVERTED_TURNS,
             schedules_at: self.schedules_at,
             retained_bytes: sql_int(self.retained),
             prune_from: self.prune_from,

@@ -164,7 +164,10 @@ impl Executor {
             transition
         } else {
             let message = "the worker of its workflow lacks its function: register it there, or remove `inline`";
-            Transition::Postpone { delay: POSTPONE_DELAY, failure: Failure::new(ErrorKind::UnknownTask, message) }
+            let failure = Failure::new(ErrorKind::UnknownTask, message);
+            let transition = Transition::Postpone { delay: POSTPONE_DELAY, failure };
+            self.worker.head_start.record(&transition);
+            transition
         };
 
         let step = delivery.lease.task_id.clone();

@@ -3,6 +3,7 @@
 //! During a deployment, another version may be able to run it. Without a head start, the worker that has returned the
 //! task tends to win it each time, because it claims at the end of the same delay after which the task is due.
 
+use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -18,8 +19,8 @@ const WINDOW: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
 pub(crate) struct HeadStart {
-    /// When the first of the returned tasks is due. The others get their head start with a later offer.
-    due: Mutex<Option<Instant>>,
+    /// When the returned tasks are due. One time stands for all that follow it within half a [`WINDOW`].
+    due: Mutex<BTreeSet<Instant>>,
 }
 
 impl HeadStart {
@@ -31,34 +32,41 @@ impl HeadStart {
             _ => return,
         };
         let now = Instant::now();
+        let Some(time) = now.checked_add(*delay) else { return };
         let mut due = lock(&self.due);
-        *due = due.filter(|due| *due > now).into_iter().chain(now.checked_add(*delay)).min();
+        while due.first().is_some_and(|first| now.duration_since(*first) >= WINDOW) {
+            due.pop_first();
+        }
+        if due.range(..=time).next_back().is_none_or(|earlier| time - *earlier > WINDOW / 2) {
+            due.insert(time);
+        }
     }
 
     /// Waits for the other workers if a returned task is about due. An idle worker calls this before it claims.
     pub(crate) async fn give(&self) {
         let now = Instant::now();
-        if lock(&self.due).is_some_and(|due| due <= now + HEAD_START && now.duration_since(due) < WINDOW) {
-            tokio::time::sleep(HEAD_START).await;
+        let latest = lock(&self.due).range(..=now + HEAD_START).next_back().copied();
+        if let Some(due) = latest.filter(|due| now.duration_since(*due) < WINDOW) {
+            tokio::time::sleep_until(due.max(now) + HEAD_START).await;
         }
     }
 }
 
 #[cfg(test)]
 #[tokio::test(start_paused = true)]
-async fn a_claim_is_delayed_only_while_the_first_returned_task_is_about_due() {
+async fn a_claim_is_delayed_only_while_a_returned_task_is_about_due() {
     use dtq_core::types::Failure;
 
+    let millis = Duration::from_millis;
     let head_start = HeadStart::default();
-    let second = Duration::from_secs(1);
+    let start = Instant::now();
     head_start.record(&Transition::Retry { delay: Duration::ZERO, failure: Failure::new(ErrorKind::Error, "") });
-    for delay in [300 * second, second, 2 * second] {
+    for delay in [3000, 1000, 1200].map(millis) {
         head_start.record(&Transition::Postpone { delay, failure: Failure::new(ErrorKind::Undecodable, "") });
     }
-    for (pause, expected) in [(Duration::ZERO, Duration::ZERO), (second, HEAD_START), (WINDOW, Duration::ZERO)] {
-        tokio::time::sleep(pause).await;
-        let began = Instant::now();
+    for (wake_up, claim) in [(0, 0), (960, 1050), (1200, 1250), (2000, 2000), (3000, 3050)] {
+        tokio::time::sleep_until(start + millis(wake_up)).await;
         head_start.give().await;
-        assert_eq!(began.elapsed(), expected);
+        assert_eq!(start.elapsed(), millis(claim));
     }
 }
