@@ -84,7 +84,7 @@ impl SharedCall {
 }
 
 impl Batchable for SharedCall {
-    const OPERATION: &str = "batch";
+    const OPERATION: &str = "shared call";
     type Store = PostgresStore;
     /// `None` if the call must be sent alone.
     type Reply = Option<Reply>;
@@ -101,7 +101,7 @@ impl Batchable for SharedCall {
         };
         let request = object! { "locks": first.locks(), "items": Value::from_iter(calls.iter().map(Self::as_item)) };
         let attachments = calls.iter().flat_map(|call| &call.attachments).map(Option::as_ref);
-        let batch = store.call(Self::OPERATION, request).in_queue(&first.queue).attach(attachments);
+        let batch = store.call("batch", request).labelled(first.operation).in_queue(&first.queue).attach(attachments);
         match batch.send_within::<Vec<Option<Value>>>(Duration::ZERO).await {
             Ok(Some((bodies, _))) => Ok(bodies.into_iter().map(|body| Some((body?, Vec::new()))).collect()),
             Err(error) if !error.is_call_specific() => Err(error),

@@ -256,7 +256,7 @@ impl BulkReport {
 pub fn skipped_by_reason(report: &BulkReport) -> Vec<(u64, &str)> {
     let mut skipped: Vec<_> = report.skip_reasons.iter().map(|(reason, tasks)| (*tasks, reason.as_str())).collect();
     skipped.extend([
-        (report.need_force, "only force cancels compensations, final steps, started pivots and their workflows"),
+        (report.need_force, "it has returned or begun its pivot, or is a compensation or a final step"),
         (report.skipped_steps, "workflow step; requeue the workflow instead"),
         (report.superseded.saturating_sub(report.discarded), "superseded by a later call"),
         (report.key_conflicts.len() as u64, "key in use"),
