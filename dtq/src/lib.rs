@@ -32,12 +32,13 @@ pub use dtq_macros::{job, job as activity, workflow};
 #[doc(hidden)]
 #[cfg(feature = "simulation")]
 pub mod store {
-    pub use dtq_core::internal::ids::worker_id;
+    pub use dtq_core::internal::ids::{version_hash, version_hash_of, worker_id};
     pub use dtq_core::store::*;
     #[cfg(feature = "postgres")]
     pub use dtq_postgres as postgres;
     #[cfg(feature = "redis")]
     pub use dtq_redis as redis;
+    pub use dtq_runtime::admin::outcomes;
     pub use dtq_runtime::environment::connect;
     #[cfg(feature = "sqlite")]
     pub use dtq_sqlite as sqlite;

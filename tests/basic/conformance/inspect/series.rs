@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use dtq::Client;
-use dtq::store::{Measurement, sampling};
+use dtq::store::outcomes::{self, OutcomeReport, Outcomes};
+use dtq::store::{Claim, Measurement, sampling};
+use dtq::types::ErrorKind;
 use dtq::types::metrics::{AttemptCounts, QueueSample, SeriesPoint, SeriesSpan};
-use dtq_tests::{DEFAULT, World, on_all_stores, queue, task, with};
+use dtq_tests::{DEFAULT, LEASE, World, claim_request, failure, on_all_stores, queue, task, with, worker};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -141,7 +143,45 @@ async fn series_do_not_grow_in_a_month(w: &World) {
     assert!(sizes[0] < sizes[14] && sizes[14] == sizes[29], "{sizes:?}");
 }
 
+async fn outcomes_are_read_once_for_a_week_by_task_version_and_error(w: &World) {
+    align(w);
+    let mut report = OutcomeReport::default();
+    report.add_successes("a", "0001", 5);
+    report.add_failure("a", "0001", &failure("order 17 was declined"));
+    report.add_failure("a", "0002", &failure("timed out"));
+    for other in ["ab", "a b", "A", "%"] {
+        report.add_successes(other, "0001", 100);
+    }
+    report.send(&*w.store(), &queue(DEFAULT)).await.unwrap();
+
+    let declines = Outcomes::failures_with(ErrorKind::Error, Some("order # was declined"));
+    let read = async || {
+        let points = outcomes::read(&*w.store(), &queue(DEFAULT), "a", w.now()).await.unwrap();
+        let mut numbers = Vec::from_iter(points.into_iter().map(|point| {
+            (point.version_hash, point.outcomes.attempts(), point.outcomes.failures(), declines(&point.outcomes))
+        }));
+        numbers.sort();
+        numbers
+    };
+    // The points pass through each resolution, and over its borders.
+    for minutes in [0, 19, 5, 5, 5, 440, 120, 120, 120, 6 * 24 * 60] {
+        w.advance(minutes * MINUTE);
+        assert_eq!(read().await, [("0001".into(), 6, 1, 1), ("0002".into(), 1, 1, 0)], "{minutes}");
+    }
+    w.advance(24 * 60 * MINUTE);
+    assert_eq!(read().await, []);
+}
+
+async fn a_lost_attempt_names_the_worker_for_whose_version_it_counts(w: &World) {
+    w.running(task("a")).await;
+    w.advance(2 * LEASE);
+    let reply = w.claim_with(Claim { worker: worker("w2"), sweep: true, ..claim_request(1) }).await;
+    assert_eq!(reply.lost[0].worker, Some(claim_request(1).worker));
+}
+
 on_all_stores! {
+    outcomes_are_read_once_for_a_week_by_task_version_and_error,
+    a_lost_attempt_names_the_worker_for_whose_version_it_counts,
     a_queue_without_data_has_all_its_points,
     counts_add_up_within_the_intervals_of_each_span,
     a_point_leaves_its_span_and_does_not_return,

@@ -37,10 +37,17 @@ pub fn worker_id(version: &str) -> WorkerId {
 
 /// Returns true if [`worker_id`] may have made this id for this version. One in 65,536 other versions also matches.
 pub fn is_of_version(worker: &WorkerId, version: &str) -> bool {
-    worker.as_str().ends_with(&version_hash(version))
+    version_hash_of(worker) == version_hash(version)
 }
 
-fn version_hash(version: &str) -> String {
+/// Returns the end of a worker's id, which is the [`version_hash`] of its version.
+pub fn version_hash_of(worker: &WorkerId) -> &str {
+    let id = worker.as_str();
+    id.get(id.len().saturating_sub(4)..).unwrap_or_default()
+}
+
+/// Returns four hexadecimal digits that stand for a version.
+pub fn version_hash(version: &str) -> String {
     let mut hash = FnvHasher::default();
     hash.write(version.as_bytes());
     format!("{:04x}", hash.finish() & 0xffff)

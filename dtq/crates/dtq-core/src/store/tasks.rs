@@ -418,6 +418,8 @@ pub struct LostAttempt {
     pub attempt: u32,
     /// The new status of the task: `queued` if it runs again.
     pub status: Status,
+    /// The worker of the attempt, if it is known.
+    pub worker: Option<WorkerId>,
     /// The worker, and why the store considers it gone.
     pub reason: String,
     /// The metadata of the task.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 
 use super::errors::Result;
-use crate::types::{AttemptCounts, QueueName, QueueSample, QueueStats, SeriesPoint, SeriesSpan, Timestamp};
+use crate::types::{AttemptCounts, QueueName, QueueSample, QueueStats, Resolution, Timestamp};
 
 /// The operations that record and report what happens in the queues.
 #[async_trait]
@@ -50,6 +50,8 @@ pub enum Measurement {
     Counts(BTreeMap<String, AttemptCounts>),
     /// The state of the queue.
     Sample(QueueSample),
+    /// Numbers to sum up, by the name of their series. These have the resolutions [`Resolution::OF_OUTCOMES`].
+    Outcomes(BTreeMap<String, Vec<u64>>),
 }
 
 /// A query for the latest points of series.
@@ -59,9 +61,9 @@ pub struct SeriesQuery {
     pub queue: QueueName,
     /// The series to read.
     pub of: SeriesSelector,
-    /// The span. Task names only have [`SeriesSpan::EightHours`] and [`SeriesSpan::Week`].
-    pub span: SeriesSpan,
-    /// The number of intervals, including the current one; 1 to [`SeriesSpan::points`].
+    /// The resolution. The attempts of a task name only have those of the spans `8h` and `7d`.
+    pub span: Resolution,
+    /// The number of intervals, including the current one; 1 to [`Resolution::points`].
     pub intervals: usize,
 }
 
@@ -79,15 +81,15 @@ pub enum SeriesSelector {
     Queue,
     /// The series of one task name.
     Task(String),
-    /// The series of each task name.
-    EachTask,
+    /// Each series whose name begins with this text, apart from that of the whole queue.
+    Prefix(String),
 }
 
 /// The reply to a [`SeriesQuery`].
 #[derive(Debug, Clone)]
 pub struct StoredPoints {
-    /// The points that have data, in any order, each with its task name. The name is empty for the whole queue.
-    pub points: Vec<(String, SeriesPoint)>,
+    /// The points that have data, in any order, each with the name of its series, which is empty for the whole queue.
+    pub points: Vec<(String, Timestamp, Vec<u64>)>,
     /// The store's time.
     pub now: Timestamp,
 }

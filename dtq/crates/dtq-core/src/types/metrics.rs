@@ -88,7 +88,7 @@ impl SeriesSpan {
 
     /// Returns the time that all points cover.
     pub const fn length(self) -> Duration {
-        self.interval().saturating_mul(self.points() as u32)
+        self.resolution().length()
     }
 
     /// Returns the stored span that covers this one for a single task name. Stores keep fewer series for a name than
@@ -101,10 +101,44 @@ impl SeriesSpan {
         }
     }
 
-    /// Returns the start of the interval that is `back` intervals before the current one.
+    #[doc(hidden)]
+    pub const fn resolution(self) -> Resolution {
+        Resolution { name: self.as_str(), interval: self.interval(), points: self.points() }
+    }
+
     #[doc(hidden)]
     pub fn interval_start(self, now: Timestamp, back: usize) -> Timestamp {
-        let interval = self.interval().as_millis() as i64;
+        self.resolution().interval_start(now, back)
+    }
+}
+
+/// The intervals of a stored series.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+pub struct Resolution {
+    /// The series with one name have the same resolution, and the same meaning.
+    pub name: &'static str,
+    pub interval: Duration,
+    pub points: usize,
+}
+
+impl Resolution {
+    /// The series of [`Measurement::Outcomes`](crate::store::Measurement::Outcomes), the finest first. The latest
+    /// attempts need short intervals, so that the start of an outage is not mixed with the successes before it.
+    pub const OF_OUTCOMES: [Self; 3] = [
+        Self { name: "outcomes-30m", interval: Duration::from_secs(10), points: 180 },
+        Self { name: "outcomes-12h", interval: Duration::from_mins(5), points: 144 },
+        Self { name: "outcomes-7d", interval: Duration::from_hours(2), points: 84 },
+    ];
+
+    /// Returns the time that all points cover.
+    pub const fn length(self) -> Duration {
+        self.interval.saturating_mul(self.points as u32)
+    }
+
+    /// Returns the start of the interval that is `back` intervals before the current one.
+    pub fn interval_start(self, now: Timestamp, back: usize) -> Timestamp {
+        let interval = self.interval.as_millis() as i64;
         Timestamp::from_millis((now.as_millis().div_euclid(interval) - back as i64) * interval)
     }
 }

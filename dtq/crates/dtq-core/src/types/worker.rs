@@ -11,7 +11,7 @@ use super::timestamp::Timestamp;
 
 /// The id of a worker, such as `web-3-5f2c9a1b7d3e4a60`: the host name, if the system reports it, and a random number,
 /// so that each start has an id of its own.
-#[derive(Clone, PartialEq, Eq, Hash, Serialize)]
+#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WorkerId(String);
 
 impl WorkerId {

@@ -70,7 +70,7 @@ BEGIN
         SELECT * FROM running_tasks(_queue) WHERE lease_until <= _now AND NOT is_set_aside(_queue, id)
         ORDER BY lease_until, id LIMIT batch_size()) AS lost;
     PERFORM do_chores(_queue, chore_for_each('reclaim', _ids));
-    RETURN ARRAY(SELECT json_build_object('id', public_id, 'name', name, 'attempt', own.attempt,
+    RETURN ARRAY(SELECT json_build_object('id', public_id, 'name', name, 'attempt', own.attempt, 'worker', worker,
                                           'reason', reason_of_loss(worker), 'metadata', metadata, 'status', status)
                  FROM unnest(_ids, _attempts) AS own (id, attempt), task_with_id(own.id)
                  -- Such a task was renewed, skipped or completed.

@@ -100,7 +100,7 @@ BEGIN
     PERFORM unlock_early();
 END $$;
 
--- Without `task`, this returns the series of each task name.
+-- Without `task`, this returns each series whose name begins with `prefix`.
 CREATE FUNCTION read_series(_queue text, _request jsonb) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
@@ -110,8 +110,9 @@ BEGIN
         SELECT json_build_object('task', task, 'values', array_agg(concat(to_millis(at), ' ', to_json(numbers))))
         FROM series
         WHERE queue = _queue AND span = _request #>> '{span,name}'
-          -- The default range has all task names, but not the empty name of the whole queue.
-          AND task BETWEEN coalesce(_request ->> 'task', ' ') AND coalesce(_request ->> 'task', after_all_names())
+          -- No prefix selects the empty name of the whole queue.
+          AND task BETWEEN coalesce(_request ->> 'task', nullif(_request ->> 'prefix', ''), ' ')
+                       AND coalesce(_request ->> 'task', concat(_request ->> 'prefix', after_all_names()))
           AND at BETWEEN date_bin(_interval, _now, 'epoch') - _interval * ((_request -> 'intervals')::int - 1) AND _now
         GROUP BY task));
 END $$;

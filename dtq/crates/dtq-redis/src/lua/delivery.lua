@@ -81,7 +81,7 @@ local function drop_if_unusable(q, claim, task)
     local status = attempt.fail(q, task)
     -- The client logs it. Attempt 0 tells it apart from a lost attempt.
     claim.lost = claim.lost or {}
-    queue.extend(claim.lost, { task.id, '', 0, status, task.defect, '' })
+    queue.extend(claim.lost, { task.id, '', 0, status, task.defect, '', '' })
   else
     tasks.attach(task, tasks.text(q, task.id))
     attempt.expire(q, task)

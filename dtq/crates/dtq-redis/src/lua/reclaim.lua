@@ -59,7 +59,7 @@ local function close(q, entry, worker, reason, idle, lost)
     status = attempt.close(q, task, 'lost', nil, 'worker_lost', reason)
   end
   if status then
-    queue.extend(lost, { task.id, task.name, number, status, reason, cjson.encode(task.options.meta or {}) })
+    queue.extend(lost, { task.id, task.name, number, status, reason, cjson.encode(task.options.meta or {}), worker })
   end
   q.task_id = false
   return #task.payload
@@ -156,7 +156,7 @@ end
 
 -- Ends lost attempts, and cleans up if that is due. Updates `sweep` and `expiry` in `state`, and returns whether
 -- anything else may have changed. Sets `claim.lost`, which has for each attempt: task id, task name, attempt, new
--- status, reason, metadata.
+-- status, reason, metadata, worker.
 function reclaim.run(q, claim, state)
   local owners = leases.overdue_owners(q, claim)
   local budget = { tasks = queue.BATCH, bytes = ready.BYTES }

@@ -3,7 +3,7 @@
 --   series:<span>          hash with a field for each point of the span. The fields are a ring: a new point replaces
 --                          the one that left the span. A value is the start of its interval in ms, a space, and the
 --                          numbers (see point_text.rs). The hash expires a span after its latest point began.
---   series:<span>:<name>   the same for a task name
+--   series:<span>:<name>   the same for a task name, or for its outcomes on one version
 --   counted:<span>         sorted set: these names, by the start of their latest point
 
 local series = {}
@@ -48,16 +48,18 @@ function series.add(q, span, task, more, maxima)
   if task ~= '' then list_name(q.root .. 'counted:' .. span.name, task, start, span.interval_ms * span.points) end
 end
 
--- Returns the series of one task name, or of each if `task` is nil: its `task` and its `values`. They include those of
--- the latest `count` points, and false for missing ones.
-function series.read(q, span, count, task)
+-- Returns the series of one task name, or else each whose name begins with `prefix`: its `task` and its `values`. They
+-- include those of the latest `count` points, and false for missing ones.
+function series.read(q, span, count, task, prefix)
   if task then return { { task = task, values = redis.call('HVALS', key_of(q, span, task)) } } end
   local found = {}
   local fields = {}
   local first
   for back = 0, count - 1 do first, fields[back + 1] = locate(q, span, back) end
-  for i, name in ipairs(redis.call('ZRANGEBYSCORE', q.root .. 'counted:' .. span.name, first, '+inf')) do
-    found[i] = { task = name, values = redis.call('HMGET', key_of(q, span, name), unpack(fields)) }
+  for _, name in ipairs(redis.call('ZRANGEBYSCORE', q.root .. 'counted:' .. span.name, first, '+inf')) do
+    if string.sub(name, 1, #prefix) == prefix then
+      found[#found + 1] = { task = name, values = redis.call('HMGET', key_of(q, span, name), unpack(fields)) }
+    end
   end
   return found
 end

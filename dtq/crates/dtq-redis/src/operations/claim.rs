@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dtq_core::store::remote::{Request, read_schedule};
 use dtq_core::store::{BATCH, Claim, ClaimKind, ClaimReply, DueSchedule, LostAttempt, Result, WorkQuery};
-use dtq_core::types::{Delivery, Lease, QueueName, Timestamp};
+use dtq_core::types::{Delivery, Lease, QueueName, Timestamp, WorkerId};
 use redis::Value;
 use serde::Serialize;
 use serde_json::json;
@@ -154,10 +154,12 @@ fn lost(queue: &QueueName, values: Vec<Value>) -> Option<Vec<LostAttempt>> {
         let status = task_format::status(&reply::text(values.next()?)?)?;
         let reason = reply::lossy_text(values.next()?)?;
         let metadata = serde_json::from_slice(&reply::bytes(values.next()?)?).unwrap_or_default();
+        let worker = Some(WorkerId::named(reply::lossy_text(values.next()?)?));
         if attempt == 0 {
             tracing::error!(id = %format_args!("{queue}:{id}"), %status, error = ?reason, "damaged task failed");
         } else {
-            lost.push(LostAttempt { task: task_format::task_id(queue, &id)?, name, attempt, status, reason, metadata });
+            let task = task_format::task_id(queue, &id)?;
+            lost.push(LostAttempt { task, name, attempt, status, worker, reason, metadata });
         }
     }
     Some(lost)

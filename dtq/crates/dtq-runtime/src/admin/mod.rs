@@ -9,6 +9,7 @@ pub mod enqueue_by_name;
 pub mod error_pattern;
 pub mod filter;
 mod key_arguments;
+pub mod outcomes;
 mod requeue_guard;
 pub mod scan;
 mod series;

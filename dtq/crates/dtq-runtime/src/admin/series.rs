@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-use dtq_core::build;
-use dtq_core::store::{SeriesQuery, SeriesSelector, StoreError, StoredPoints};
+use dtq_core::store::{SeriesQuery, SeriesSelector, StoreError, StoredPoints, point_text};
 use dtq_core::types::{AttemptCounts, SeriesPoint, SeriesSpan, check_task_name};
 
 use crate::client::Queue;
@@ -38,14 +37,16 @@ impl Queue {
     pub async fn task_counts(&self) -> Result<(Duration, BTreeMap<String, AttemptCounts>), StoreError> {
         let query = SeriesQuery {
             queue: self.name()?.clone(),
-            of: SeriesSelector::EachTask,
-            span: SeriesSpan::EightHours,
+            of: SeriesSelector::Prefix(String::new()),
+            span: SeriesSpan::EightHours.resolution(),
             // Two whole intervals of 5 min, and the current one.
             intervals: 3,
         };
         let StoredPoints { points, now } = self.client.store().series(query.clone()).await?;
         let mut tasks = BTreeMap::<_, AttemptCounts>::new();
-        points.into_iter().for_each(|(task, point)| tasks.entry(task).or_default().add(&point.counts));
+        for (task, at, numbers) in points {
+            tasks.entry(task).or_default().add(&point_text::read(at, &numbers).counts);
+        }
         Ok((now.since(query.start(now)), tasks))
     }
 
@@ -56,12 +57,10 @@ impl Queue {
         span: SeriesSpan,
         intervals: usize,
     ) -> Result<Vec<SeriesPoint>, StoreError> {
-        let query = SeriesQuery { queue: self.name()?.clone(), of, span, intervals };
+        let query = SeriesQuery { queue: self.name()?.clone(), of, span: span.resolution(), intervals };
         let StoredPoints { points, now } = self.client.store().series(query).await?;
-        let mut stored: HashMap<_, _> = points.into_iter().map(|(_, point)| (point.at, point)).collect();
+        let mut stored: HashMap<_, _> = points.into_iter().map(|(_, at, numbers)| (at, numbers)).collect();
         let starts = (0..intervals).rev().map(|back| span.interval_start(now, back));
-        Ok(starts
-            .map(|at| stored.remove(&at).unwrap_or_else(|| build!(SeriesPoint { at, ..SeriesPoint::default() })))
-            .collect())
+        Ok(starts.map(|at| point_text::read(at, &stored.remove(&at).unwrap_or_default())).collect())
     }
 }

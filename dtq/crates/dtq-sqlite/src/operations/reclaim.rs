@@ -19,11 +19,13 @@ pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobRe
     let lost = within_budget(lost, |task| task.head.size());
     claimed.more |= lost.len() < found;
     for Candidate { head, body } in lost {
-        let failure = failure(txn, &head)?;
+        let worker = workers::id_of(txn.conn, head.worker)?;
+        let failure = failure(worker.as_ref());
         claimed.lost.push(LostAttempt {
             task: head.id().in_queue(&claimed.claim.queue),
             name: body.name,
             attempt: head.attempt,
+            worker,
             reason: failure.message.clone(),
             status: end_attempt(txn, &head, failure)?,
             metadata: body.metadata,
@@ -85,8 +87,7 @@ fn end_attempt(txn: &mut QueueTxn<'_>, head: &Head, failure: Failure) -> JobResu
     Ok(Status::Queued)
 }
 
-fn failure(txn: &QueueTxn<'_>, head: &Head) -> JobResult<Failure> {
-    let worker = workers::id_of(txn.conn, head.worker)?;
-    let worker = worker.as_ref().map_or("of an unknown name", WorkerId::as_str);
-    Ok(Failure::new(ErrorKind::WorkerLost, format!("worker {worker} died or was paused longer than its lease")))
+fn failure(worker: Option<&WorkerId>) -> Failure {
+    let worker = worker.map_or("of an unknown name", WorkerId::as_str);
+    Failure::new(ErrorKind::WorkerLost, format!("worker {worker} died or was paused longer than its lease"))
 }

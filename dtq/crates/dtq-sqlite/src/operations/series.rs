@@ -26,7 +26,7 @@ fn merge(txn: &Txn<'_>, queue: &QueueName, Addition { task, span, numbers }: &Ad
     let expires_at = start.plus(span.length()).as_millis();
     let sql = "SELECT numbers FROM series WHERE queue = ?1 AND span = ?2 AND task = ?3 AND at = ?4";
     let before: Option<String> =
-        txn.conn.query_optional(sql, params![queue.as_str(), span.as_str(), task, at], |row| row.get(0))?;
+        txn.conn.query_optional(sql, params![queue.as_str(), span.name, task, at], |row| row.get(0))?;
     let mut merged: Vec<u64> = before.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default();
     merged.resize(merged.len().max(numbers.len()), 0);
     for (index, (stored, &number)) in merged.iter_mut().zip(numbers).enumerate() {
@@ -35,26 +35,23 @@ fn merge(txn: &Txn<'_>, queue: &QueueName, Addition { task, span, numbers }: &Ad
     let sql = "INSERT INTO series (queue, span, task, at, expires_at, numbers) VALUES (?1, ?2, ?3, ?4, ?5, ?6)
                ON CONFLICT (queue, span, task, at) DO UPDATE SET numbers = excluded.numbers";
     let text = Value::from(merged).to_string();
-    txn.conn.execute(sql, params![queue.as_str(), span.as_str(), task, at, expires_at, text])
+    txn.conn.execute(sql, params![queue.as_str(), span.name, task, at, expires_at, text])
 }
 
 pub(super) fn read(view: &View<'_>, query: &SeriesQuery) -> JobResult<StoredPoints> {
     // The series of the whole queue is stored under the empty name.
-    let (sign, task) = match &query.of {
-        SeriesSelector::Queue => ("=", ""),
-        SeriesSelector::Task(name) => ("=", name.as_str()),
-        SeriesSelector::EachTask => (">", ""),
+    let (first, last) = match &query.of {
+        SeriesSelector::Queue => (String::new(), String::new()),
+        SeriesSelector::Task(name) => (name.clone(), name.clone()),
+        SeriesSelector::Prefix(prefix) => (prefix.as_str().max(" ").to_owned(), format!("{prefix}{}", char::MAX)),
     };
-    let sql = format!(
-        "SELECT task, at, numbers FROM series WHERE queue = ?1 AND span = ?2 AND task {sign} ?3 AND at BETWEEN ?4 AND ?5
-         ORDER BY task, at");
-    let start = query.start(view.now).as_millis();
-    let now = view.now.as_millis();
+    let sql = "SELECT task, at, numbers FROM series
+               WHERE queue = ?1 AND span = ?2 AND task BETWEEN ?3 AND ?4 AND at BETWEEN ?5 AND ?6 ORDER BY task, at";
+    let (start, now) = (query.start(view.now).as_millis(), view.now.as_millis());
     let points =
-        view.conn.query_all(&sql, params![query.queue.as_str(), query.span.as_str(), task, start, now], |row| {
-            let point = point_text::read(Timestamp::from_millis(row.get(1)?), &row.get::<String>(2)?);
-            let task = row.get(0)?;
-            Ok(point.map(|point| (task, point)))
+        view.conn.query_all(sql, params![query.queue.as_str(), query.span.name, first, last, start, now], |row| {
+            let (task, at) = (row.get(0)?, Timestamp::from_millis(row.get(1)?));
+            Ok(point_text::parse(&row.get::<String>(2)?).map(|numbers| (task, at, numbers)))
         })?;
     Ok(StoredPoints { points: points.into_iter().flatten().collect(), now: view.now })
 }

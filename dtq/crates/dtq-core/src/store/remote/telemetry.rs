@@ -8,7 +8,7 @@ use crate::store::point_text::{self, Addition};
 use crate::store::{
     BATCH, Measurement, QueueStatus, Result, SeriesQuery, SeriesSelector, StoredPoints, TelemetryStore,
 };
-use crate::types::{QueueName, QueueStats, SeriesSpan, Timestamp};
+use crate::types::{QueueName, QueueStats, Resolution, Timestamp};
 
 #[async_trait]
 impl<T: Transport> TelemetryStore for T {
@@ -27,13 +27,13 @@ impl<T: Transport> TelemetryStore for T {
 
     async fn series(&self, query: SeriesQuery) -> Result<StoredPoints> {
         // The series of the whole queue is stored under the empty name.
-        let task = match &query.of {
-            SeriesSelector::Queue => Some(""),
-            SeriesSelector::Task(name) => Some(name.as_str()),
-            SeriesSelector::EachTask => None,
+        let (task, prefix) = match &query.of {
+            SeriesSelector::Queue => (Some(""), None),
+            SeriesSelector::Task(name) => (Some(name.as_str()), None),
+            SeriesSelector::Prefix(prefix) => (None, Some(prefix)),
         };
-        let intervals = query.intervals.clamp(1, query.span.points());
-        let fields = json!({ "span": write_span(query.span), "intervals": intervals, "task": task });
+        let intervals = query.intervals.clamp(1, query.span.points);
+        let fields = json!({ "span": write_span(query.span), "intervals": intervals, "task": task, "prefix": prefix });
         let reply = self.send(Request::in_queue("series", &query.queue).with(fields)).await?;
         reply.read(format_args!("the series of {:?}", query.queue), |reply| read_points(&query, reply))
     }
@@ -71,8 +71,8 @@ fn write_addition(Addition { task, span, numbers }: &Addition) -> Value {
     json!({ "span": write_span(*span), "task": task, "numbers": numbers })
 }
 
-fn write_span(span: SeriesSpan) -> Value {
-    json!({ "name": span.as_str(), "interval_ms": millis(span.interval()), "points": span.points() })
+fn write_span(span: Resolution) -> Value {
+    json!({ "name": span.name, "interval_ms": millis(span.interval), "points": span.points })
 }
 
 /// Each value is the time of a point, a space and its numbers. The reply may have points outside of the query's range.
@@ -88,7 +88,7 @@ fn read_points(query: &SeriesQuery, reply: Fields<'_>) -> Option<StoredPoints> {
             if !(query.start(now)..=now).contains(&at) {
                 return None;
             }
-            Some((task.to_owned(), point_text::read(at, numbers)?))
+            Some((task.to_owned(), at, point_text::parse(numbers)?))
         };
         points.extend(series.texts("values").filter_map(point));
     }

@@ -4,30 +4,48 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use dtq_core::internal::{join_boxed, lock};
+use dtq_core::internal::{ids, join_boxed, lock};
 use dtq_core::store::{LostAttempt, Measurement, Store, Suspension, SuspensionKind, Transition};
-use dtq_core::types::{AttemptCounts, Delivery, QueueName, Status};
+use dtq_core::types::{AttemptCounts, Delivery, ErrorKind, Failure, QueueName, Status};
 use tokio_util::sync::CancellationToken;
+
+use crate::admin::outcomes::OutcomeReport;
 
 /// How often a worker sends its counts.
 const INTERVAL: Duration = Duration::from_secs(10);
+
+/// A rate limit that lasts this long counts as a failure, like a circuit breaker that opens.
+const LONG_COOLDOWN: Duration = Duration::from_mins(5);
 
 /// Counts by queue and task name.
 pub type ByTask = BTreeMap<QueueName, BTreeMap<String, AttemptCounts>>;
 
 /// The attempts of a worker.
-#[derive(Debug, Default)]
-pub struct AttemptMetrics(Mutex<State>);
+#[derive(Debug)]
+pub struct AttemptMetrics {
+    version_hash: String,
+    state: Mutex<State>,
+}
 
 #[derive(Debug, Default)]
 struct State {
     unsent: ByTask,
     sent: ByTask,
+    /// The unsent failures. The successes are added from `unsent`, which saves each of them a lookup.
+    outcomes: BTreeMap<QueueName, OutcomeReport>,
 }
 
 impl AttemptMetrics {
+    pub(crate) fn new(version: &str) -> Self {
+        Self { version_hash: ids::version_hash(version), state: Mutex::default() }
+    }
+
+    fn failed(&self, queue: &QueueName, task: &str, version_hash: &str, failure: &Failure) {
+        lock(&self.state).outcomes.entry(queue.clone()).or_default().add_failure(task, version_hash, failure);
+    }
+
     fn change(&self, queue: &QueueName, task: &str, change: impl FnOnce(&mut AttemptCounts)) {
-        let unsent = &mut lock(&self.0).unsent;
+        let unsent = &mut lock(&self.state).unsent;
         // `entry` needs owned keys, so it is used only for a name's first attempt in each `INTERVAL`.
         match unsent.get_mut(queue).and_then(|tasks| tasks.get_mut(task)) {
             Some(counts) => change(counts),
@@ -61,6 +79,13 @@ impl AttemptMetrics {
             | Transition::RateLimited { .. } => |counts| counts.other += 1,
         };
         self.change(delivery.lease.task_id.queue(), task, count);
+        let is_expected = match transition {
+            Transition::RateLimited { delay, .. } => *delay < LONG_COOLDOWN,
+            other => matches!(other, Transition::Postpone { .. }),
+        };
+        if let Some(failure) = transition.failure().filter(|_| !is_expected) {
+            self.failed(delivery.lease.task_id.queue(), task, &self.version_hash, failure);
+        }
     }
 
     /// Counts an attempt of another worker that a claim found lost.
@@ -70,11 +95,13 @@ impl AttemptMetrics {
             Status::Queued => counts.retried += 1,
             _ => counts.other += 1,
         });
+        let version_hash = attempt.worker.as_ref().map_or("", ids::version_hash_of);
+        self.failed(attempt.task.queue(), &attempt.name, version_hash, &Failure::new(ErrorKind::WorkerLost, ""));
     }
 
     /// Returns the counts since the worker started.
     pub fn all(&self) -> ByTask {
-        let state = lock(&self.0);
+        let state = lock(&self.state);
         let mut all = state.sent.clone();
         add(&mut all, &state.unsent);
         all
@@ -85,8 +112,9 @@ impl AttemptMetrics {
     pub(crate) async fn keep_sending(&self, store: &dyn Store, leaving: &CancellationToken) {
         loop {
             let is_last = leaving.run_until_cancelled(tokio::time::sleep(INTERVAL)).await.is_none();
-            let calls = self.take_unsent().into_iter().map(|(queue, tasks)| async move {
-                if let Err(error) = store.add_to_series(&queue, Measurement::Counts(tasks)).await {
+            let calls = self.take_unsent().into_iter().map(|(queue, tasks, outcomes)| async move {
+                let counts = store.add_to_series(&queue, Measurement::Counts(tasks));
+                if let (Err(error), _) | (_, Err(error)) = tokio::join!(counts, outcomes.send(store, &queue)) {
                     tracing::debug!(%queue, %error, "attempt counts could not be stored");
                 }
             });
@@ -97,11 +125,18 @@ impl AttemptMetrics {
         }
     }
 
-    fn take_unsent(&self) -> ByTask {
-        let mut state = lock(&self.0);
+    fn take_unsent(&self) -> Vec<(QueueName, BTreeMap<String, AttemptCounts>, OutcomeReport)> {
+        let mut state = lock(&self.state);
         let unsent = std::mem::take(&mut state.unsent);
         add(&mut state.sent, &unsent);
-        unsent
+        let with_outcomes = |(queue, tasks): (QueueName, BTreeMap<String, AttemptCounts>)| {
+            let mut outcomes = state.outcomes.remove(&queue).unwrap_or_default();
+            for (task, counts) in &tasks {
+                outcomes.add_successes(task, &self.version_hash, counts.succeeded);
+            }
+            (queue, tasks, outcomes)
+        };
+        unsent.into_iter().map(with_outcomes).collect()
     }
 }
 

@@ -113,7 +113,7 @@ impl WorkerState {
             postponements: Postponements::default(),
             contact: StoreContact::new(config.heartbeat_timeout()),
             giving_way: GivingWay::new(config.heartbeat_interval()),
-            counts: Arc::default(),
+            counts: Arc::new(AttemptMetrics::new(&config.version)),
             shared_outage: Arc::default(),
             liveness: Liveness::new(config.stall_timeout),
             pruner: Pruner::new(config.retention_size),

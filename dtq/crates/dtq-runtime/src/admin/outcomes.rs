@@ -1,0 +1,141 @@
+//! How often the attempts of a task have failed with each error, on each version and over the last week.
+//!
+//! Workers count this, because records cannot tell: they are retried, requeued, discarded and pruned. A series is named
+//! `<task> <version hash>`.
+
+use std::collections::BTreeMap;
+use std::hash::Hasher;
+use std::ops::Range;
+
+use dtq_core::internal::join_boxed;
+use dtq_core::store::point_text::MAXIMA;
+use dtq_core::store::{Measurement, Result, SeriesQuery, SeriesSelector, Store};
+use dtq_core::types::{ErrorKind, Failure, QueueName, Resolution, Timestamp};
+use fnv::FnvHasher;
+
+use super::error_pattern::pattern_of;
+
+/// Messages can have any number of patterns, so a point is a count-min sketch with this many cells. Each error counts
+/// in two of them. One in a thousand other errors has the same two.
+const CELLS: usize = 64;
+
+/// The number of attempts, the number of failures, and then the cells. Missing numbers are zero.
+#[derive(Debug, Clone, Default)]
+pub struct Outcomes(Vec<u64>);
+
+impl Outcomes {
+    const ATTEMPTS: usize = 0;
+    const FAILURES: usize = 1;
+    const FIRST_CELL: usize = 2;
+
+    fn get(&self, index: usize) -> u64 {
+        self.0.get(index).copied().unwrap_or(0)
+    }
+
+    fn add(&mut self, index: usize, count: u64) {
+        self.0.resize(self.0.len().max(index + 1), 0);
+        self.0[index] += count;
+    }
+
+    /// Returns one cell of each half.
+    fn cells_of(kind: ErrorKind, pattern: &str) -> [usize; 2] {
+        let mut hasher = FnvHasher::default();
+        hasher.write(kind.as_str().as_bytes());
+        // That message names the worker.
+        hasher.write(if kind == ErrorKind::WorkerLost { &[] } else { pattern.as_bytes() });
+        let [low, _, _, _, _, middle, ..] = hasher.finish().to_le_bytes().map(|byte| usize::from(byte) % (CELLS / 2));
+        [low, CELLS / 2 + middle].map(|cell| Self::FIRST_CELL + cell)
+    }
+
+    /// Returns the number of attempts that have succeeded or failed.
+    pub fn attempts(&self) -> u64 {
+        self.get(Self::ATTEMPTS)
+    }
+
+    /// Returns the number of failures with any error.
+    pub fn failures(&self) -> u64 {
+        self.get(Self::FAILURES).min(self.attempts())
+    }
+
+    /// Returns a function that counts the failures with an error. Without a pattern, it counts those whose messages
+    /// differ, which are all but those with a frequent one.
+    pub fn failures_with(kind: ErrorKind, pattern: Option<&str>) -> impl Fn(&Self) -> u64 + use<> {
+        let cells = pattern.or((kind == ErrorKind::WorkerLost).then_some("")).map(|text| Self::cells_of(kind, text));
+        move |own| match cells {
+            Some([one, other]) => own.get(one).min(own.get(other)).min(own.failures()),
+            None => {
+                let most_frequent = own.0.iter().skip(Self::FIRST_CELL).copied().filter(|count| *count > 2).max();
+                own.failures().saturating_sub(most_frequent.unwrap_or(0))
+            }
+        }
+    }
+}
+
+/// The outcomes in one queue that a worker has not sent yet.
+#[derive(Debug, Default)]
+pub struct OutcomeReport(BTreeMap<String, Outcomes>);
+
+impl OutcomeReport {
+    fn of(&mut self, task: &str, version_hash: &str) -> &mut Outcomes {
+        self.0.entry(format!("{task} {version_hash}")).or_default()
+    }
+
+    /// Counts attempts that have succeeded.
+    pub fn add_successes(&mut self, task: &str, version_hash: &str, count: u64) {
+        self.of(task, version_hash).add(Outcomes::ATTEMPTS, count);
+    }
+
+    /// Counts an attempt that has failed.
+    pub fn add_failure(&mut self, task: &str, version_hash: &str, failure: &Failure) {
+        let outcomes = self.of(task, version_hash);
+        let [one, other] = Outcomes::cells_of(failure.kind, &pattern_of(&failure.message));
+        for index in [Outcomes::ATTEMPTS, Outcomes::FAILURES, one, other] {
+            outcomes.add(index, 1);
+        }
+    }
+
+    /// Adds the outcomes to the series of a queue.
+    pub async fn send(self, store: &dyn Store, queue: &QueueName) -> Result<()> {
+        let counted = self.0.into_iter().filter(|(_, outcomes)| outcomes.attempts() > 0);
+        let series: BTreeMap<_, _> = counted.map(|(name, outcomes)| (name, outcomes.0)).collect();
+        if series.is_empty() { Ok(()) } else { store.add_to_series(queue, Measurement::Outcomes(series)).await }
+    }
+}
+
+/// The outcomes of a task on one version in one interval.
+#[derive(Debug, Clone)]
+pub struct OutcomePoint {
+    /// The interval.
+    pub time: Range<Timestamp>,
+    /// The [hash](dtq_core::internal::ids::version_hash) of the version.
+    pub version_hash: String,
+    /// What its workers have reported.
+    pub outcomes: Outcomes,
+}
+
+/// Returns each resolution with the time for which it is the finest. These times follow each other without a gap.
+pub fn resolutions(now: Timestamp) -> [(Resolution, Range<Timestamp>); 3] {
+    let [fine, medium, coarse] = Resolution::OF_OUTCOMES;
+    // It leaves a whole interval to spare, because the store's time is later than `now`.
+    let border = |finer: Resolution, coarser: Resolution| {
+        coarser.interval_start(now.minus(finer.length()).plus(2 * coarser.interval), 0)
+    };
+    let (recent, today) = (border(fine, medium), border(medium, coarse));
+    [(coarse, now.minus(coarse.length())..today), (medium, today..recent), (fine, recent..Timestamp::MAX)]
+}
+
+/// Reads the outcomes of a task in the last week, in any order.
+pub async fn read(store: &dyn Store, queue: &QueueName, task: &str, now: Timestamp) -> Result<Vec<OutcomePoint>> {
+    let read_part = async |(span, part): (Resolution, Range<Timestamp>)| -> Result<Vec<_>> {
+        let of = SeriesSelector::Prefix(format!("{task} "));
+        let stored = store.series(SeriesQuery { queue: queue.clone(), of, span, intervals: span.points }).await?;
+        let point = |(name, at, numbers): (String, Timestamp, Vec<u64>)| {
+            let (_, version_hash) = name.rsplit_once(' ').filter(|(own, _)| *own == task && part.contains(&at))?;
+            let outcomes = Outcomes(numbers.get(MAXIMA..)?.to_vec());
+            Some(OutcomePoint { time: at..at.plus(span.interval), version_hash: version_hash.to_owned(), outcomes })
+        };
+        Ok(stored.points.into_iter().filter_map(point).collect())
+    };
+    let parts: Result<Vec<_>> = join_boxed(resolutions(now).map(read_part)).await.into_iter().collect();
+    Ok(parts?.concat())
+}
