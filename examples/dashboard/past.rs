@@ -6,12 +6,13 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+use dtq::store::outcomes::OutcomeReport;
 use dtq::types::limits::LimitChanges;
 use dtq::types::metrics::AttemptCounts;
 use dtq::types::worker::{WorkerId, WorkerInfo};
 use dtq::{Client, SqliteOptions, Synchronous};
 use dtq_core::internal::clock::{Clock, ManualClock};
-use dtq_core::internal::ids::worker_id;
+use dtq_core::internal::ids::{version_hash, worker_id};
 use dtq_core::store::{Claim, Heartbeat, Measurement, Member, Settlement, Transition, sampling};
 use dtq_core::types::{Delivery, ErrorKind, Failure};
 
@@ -98,12 +99,17 @@ fn claim(worker: &WorkerId) -> anyhow::Result<Claim> {
 /// Settles and counts gateway calls.
 async fn end_attempts(client: &Client, running: Vec<Delivery>, version: &str) -> anyhow::Result<()> {
     let mut by_task = BTreeMap::<String, AttemptCounts>::new();
+    let mut outcomes = OutcomeReport::default();
     let mut settlements = Vec::new();
     for delivery in running {
         let counts = by_task.entry(delivery.task.clone()).or_default();
         let failure = shop::gateway_error(version).map(|error| Failure::new(ErrorKind::Error, error));
         counts.waits.record(delivery.claimed_at.since(delivery.ready_at));
         counts.durations.record(if failure.is_some() { CONNECT_TIMEOUT } else { Duration::from_millis(300) });
+        match &failure {
+            Some(failure) => outcomes.add_failure(&delivery.task, &version_hash(version), failure),
+            None => outcomes.add_successes(&delivery.task, &version_hash(version), 1),
+        }
         let is_last = delivery.policy.is_last_attempt(delivery.lease.attempt);
         let (count, transition) = match failure {
             None => (&mut counts.succeeded, Transition::Succeeded { result: None }),
@@ -114,5 +120,6 @@ async fn end_attempts(client: &Client, running: Vec<Delivery>, version: &str) ->
         settlements.push(Settlement { delivery, transition });
     }
     client.store().settle(settlements).await?;
+    outcomes.send(&**client.store(), &"gateway".parse()?).await?;
     Ok(client.store().add_to_series(&"gateway".parse()?, Measurement::Counts(by_task)).await?)
 }

@@ -31,7 +31,11 @@ pub(crate) async fn find(
     if rejects_all_writes(&found) {
         found.retain(|finding| !finding.kind.blames_workers());
     }
-    found.sort_by_key(|finding| (finding.level, finding.kind, finding.error.as_ref().map(CommonError::urgency)));
+    found.sort_by_key(|finding| {
+        // An incident stays ahead of other warnings when its tasks are paused.
+        let is_paused_incident = matches!(finding.kind, Kind::Paused | Kind::Stopped) && finding.cause.is_some();
+        (finding.level, !is_paused_incident, finding.kind, finding.error.as_ref().map(CommonError::urgency))
+    });
     Ok(found)
 }
 

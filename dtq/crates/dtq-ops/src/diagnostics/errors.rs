@@ -1,14 +1,11 @@
 //! Turns the errors that need attention into findings.
 
-use dtq_core::store::StoreError;
-use dtq_core::types::{ErrorKind, Timestamp};
-use dtq_runtime::client::Client;
-use dtq_runtime::registry::definition::Definition;
+use dtq_core::types::{ErrorKind, QueueName, Timestamp};
 
-use super::failures::{CommonError, ErrorState, Failures, MIN_FAILURES, is_broken};
+use super::failures::{CommonError, ErrorState, Failures};
 use super::finding::{Finding, Kind};
-use crate::common::overview::{Overview, QueueState};
-use crate::text::phrases::{at_least, count_are, duration, number};
+use crate::common::overview::QueueState;
+use crate::text::phrases::{at_least, count_are, minute};
 
 /// How many findings of each kind a queue has at most. The Failures page lists all errors.
 const MAX_REPORTED: usize = 3;
@@ -23,7 +20,12 @@ pub(super) fn find(queue: &QueueState, failures: &Failures, now: Timestamp) -> V
     };
     let mut found: Vec<Finding> = Vec::new();
     let errors = failures.in_queue(&queue.name).filter(|error| !is_reported_elsewhere(error));
-    for finding in errors.filter_map(|error| finding_of(error, now)) {
+    let unrecorded = failures.unrecorded.iter().filter(|(own, ..)| *own == queue.name).map(|(_, task, outage)| {
+        let (kind, headline) = failing(&queue.name, Some(task), outage.suspect.as_ref().map(|own| own.name.as_str()));
+        let failed = format!("attempts of {task} since {}, which left no record", minute(outage.time.start, now));
+        Finding::new(kind, headline).fact("Failed", failed)
+    });
+    for finding in errors.filter_map(|error| finding_of(error, now)).chain(unrecorded) {
         let is_repeat =
             finding.kind <= Kind::FailingTask && found.iter().any(|other| other.headline == finding.headline);
         if !is_repeat && found.iter().filter(|other| other.kind == finding.kind).count() < MAX_REPORTED {
@@ -33,52 +35,26 @@ pub(super) fn find(queue: &QueueState, failures: &Failures, now: Timestamp) -> V
     found
 }
 
-/// Reports a task name that keeps failing permanently without leaving a record, so that only its counts show it.
-pub(super) async fn unrecorded(
-    client: &Client,
-    queue: &QueueState,
-    failures: &Failures,
-) -> Result<Option<Finding>, StoreError> {
-    let last_minutes: u64 = queue.minutes.iter().rev().take(5).map(|point| point.counts.failed).sum();
-    if last_minutes == 0 || queue.stats.failed < MIN_FAILURES {
-        return Ok(None);
+fn failing(queue: &QueueName, task: Option<&str>, version: Option<&str>) -> (Kind, String) {
+    match (version, task) {
+        (Some(version), _) => (Kind::FailingVersion, format!("Version {version} is failing in {queue}.")),
+        (None, Some(task)) => (Kind::FailingTask, format!("{task} is failing in {queue}.")),
+        (None, None) => (Kind::FailingTask, format!("Several tasks are failing in {queue}.")),
     }
-    let (time, mut tasks) = client.queue(&queue.name).task_counts().await?;
-    let is_recorded = |name: &String| {
-        failures.in_queue(&queue.name).any(|error| error.state != ErrorState::Old && error.names.contains(name))
-    };
-    tasks.retain(|name, counts| counts.failed >= MIN_FAILURES && is_broken(counts) && !is_recorded(name));
-    for (name, counts) in tasks {
-        // If its records are normally kept, an operator has requeued or purged them.
-        let definition = Definition::find(client, None, &name).await?;
-        if !definition.is_unknown && definition.policy.retention >= time {
-            continue;
-        }
-        let finding = Finding::new(Kind::FailingTask, format!("{name} is failing in {}.", queue.name));
-        let failed = format!("{} in the last {}, which left no record", number(counts.failed), duration(time));
-        return Ok(Some(finding.fact("Failed", failed)));
-    }
-    Ok(None)
 }
 
 fn finding_of(error: &CommonError, now: Timestamp) -> Option<Finding> {
     let CommonError { queue, retries, dead_letters, .. } = error;
     let left = |tasks, noun| format!("{}{}", at_least(error.is_partial), count_are(tasks, noun));
-    let (kind, headline) = match (error.state, error.suspected_version()) {
-        (ErrorState::Failing, _) if error.unfinished_saga.is_some() => {
+    let (kind, headline) = match error.state {
+        ErrorState::Failing if error.unfinished_saga.is_some() => {
             (Kind::UnfinishedSaga, format!("A saga's cleanup has failed in {queue}."))
         }
-        (ErrorState::Failing, Some(version)) => {
-            (Kind::FailingVersion, format!("Version {version} is failing in {queue}."))
-        }
-        (ErrorState::Failing, None) => match error.only_name() {
-            Some(name) => (Kind::FailingTask, format!("{name} is failing in {queue}.")),
-            None => (Kind::FailingTask, format!("Several tasks are failing in {queue}.")),
-        },
-        (ErrorState::Recovering, _) if error.can_requeue => {
+        ErrorState::Failing => failing(queue, error.only_name(), error.suspected_version()),
+        ErrorState::Recovering if error.can_requeue => {
             (Kind::DeadLetters, format!("{} left in {queue}.", left(dead_letters.count, "dead letter")))
         }
-        (ErrorState::Recovering, _) if retries.count > 0 => {
+        ErrorState::Recovering if retries.count > 0 => {
             (Kind::AwaitingRetry, format!("{} still waiting for a retry in {queue}.", left(retries.count, "task")))
         }
         _ => return None,
@@ -88,21 +64,23 @@ fn finding_of(error: &CommonError, now: Timestamp) -> Option<Finding> {
 }
 
 /// Adds the error of the paused tasks to the finding about their pause, so that the overview still names the cause.
-pub(super) fn explain_pauses(found: &mut [Finding], overview: &Overview, queue: &QueueState, failures: &Failures) {
+pub(super) fn explain_pauses(found: &mut [Finding], queue: &QueueState, failures: &Failures) {
     for finding in found {
         let is_paused_by_it = |error: &&CommonError| match finding.kind {
             // A queue that was paused for another reason usually has a few retries too.
-            Kind::Paused => error.count >= MIN_FAILURES,
+            Kind::Paused => error.is_incident(),
             Kind::PausedGroup => error.group.as_slice() == finding.groups,
-            Kind::Stopped => finding.task.as_ref().is_some_and(|task| error.names.contains(task)),
+            Kind::Stopped => {
+                error.is_incident() && finding.task.as_ref().is_some_and(|task| error.names.contains(task))
+            }
             _ => false,
         };
         // An error that still needs a repair comes first.
-        let is_harmless = |error: &&CommonError| error.count < MIN_FAILURES || error.is_version_replaced(overview);
+        let is_harmless = |error: &&CommonError| !error.is_incident() || error.is_over();
         let paused = failures.in_queue(&queue.name).filter(|error| error.state == ErrorState::Paused);
         if let Some(error) = paused.filter(is_paused_by_it).min_by_key(is_harmless) {
             *finding = finding.clone().caused_by(error);
-            finding.reported_remedy = if error.is_version_replaced(overview) { None } else { Some(error.repair()) };
+            finding.reported_remedy = if error.is_over() { None } else { Some(error.repair()) };
         }
     }
 }

@@ -67,7 +67,7 @@ pub(crate) enum Kind {
     LateSchedule,
 
     // Work fails, or is slow.
-    /// An error occurs only on a new version.
+    /// A version fails more than the older ones.
     FailingVersion,
     /// Tasks fail with the same error, and neither a version nor a few groups are to blame.
     FailingTask,

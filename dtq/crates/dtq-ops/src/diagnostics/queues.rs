@@ -54,7 +54,6 @@ pub(super) async fn find(
     let found = [no_worker(overview, queue), expiring, paused(queue, now), stopped, unknown(queue, now)];
     let mut found: Vec<_> = found.into_iter().flatten().collect();
     found.extend(errors::find(queue, failures, now));
-    found.extend(errors::unrecorded(client, queue, failures).await?);
 
     // A backlog is only a symptom, so it is reported only if no finding above explains it.
     let unknown_tasks: usize = queue.unknown.iter().map(|tasks| tasks.count).sum();
@@ -80,7 +79,7 @@ pub(super) async fn find(
     found.extend(workflows::blocked(queue, failures));
     found.extend(workflows::unreadable_signals(client, overview, queue).await?);
     found.extend(groups::find(queue, failures, now));
-    errors::explain_pauses(&mut found, overview, queue, failures);
+    errors::explain_pauses(&mut found, queue, failures);
     found.extend(workflows::unfinished_sagas(queue, failures));
     found.extend(workflows::handled(queue, failures));
     found.extend(full(queue));

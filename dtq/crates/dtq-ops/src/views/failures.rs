@@ -28,7 +28,7 @@ pub(crate) struct CommonErrorView {
     incomplete: bool,
     /// The group that all of the tasks are in.
     group: Option<String>,
-    /// The versions on which some examples had this error. Empty if only one version is known.
+    /// The versions that have had this error in the last eight hours. Empty if only one version is known.
     versions: Vec<String>,
     /// The version that probably introduced the error.
     suspected_version: Option<String>,

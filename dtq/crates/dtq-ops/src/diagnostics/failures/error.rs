@@ -2,12 +2,10 @@
 
 use std::cmp::Reverse;
 
-use dtq_core::types::{ErrorKind, QueueName, TaskId, TaskSummary, Timestamp};
+use dtq_core::types::{ErrorKind, QueueName, TaskId, Timestamp};
 use dtq_runtime::admin::TaskFilter;
 
-use super::sample::RecentSuccesses;
-use super::versions::Suspect;
-use crate::common::overview::Overview;
+use super::history::Outage;
 use crate::text::phrases::{ago, count, group_name, list, minute, number};
 use crate::text::shell;
 
@@ -58,13 +56,12 @@ pub(crate) struct CommonError {
     pub(crate) last_failure_at: Option<Timestamp>,
     /// When the last of the retries is due.
     pub(crate) last_due_at: Option<Timestamp>,
-    /// The versions on which some examples had this error. Empty if only one version is known.
+    /// The versions that have had this error lately. Empty if only one version is known.
     pub(crate) versions: Vec<String>,
-    pub(super) suspect: Option<Suspect>,
-    /// True if the error belongs to a time in which a large share of the task's attempts failed.
-    pub(super) is_outage: bool,
-    /// True if the task has worked since that time.
-    pub(super) has_outage_ended: bool,
+    /// The latest time in which the error was far more frequent than usual.
+    pub(super) outage: Option<Outage>,
+    /// True if one of the tasks needs a person, however many others succeed.
+    pub(super) is_stranded: bool,
     /// True if the tasks are sagas that were undone, or steps whose workflows have not failed or were undone.
     pub(super) is_handled: bool,
     /// True if the example is a compensation or a final step.
@@ -95,9 +92,9 @@ pub(crate) struct Selection {
 #[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum ErrorState {
-    /// Many tasks are affected, and nothing shows that the cause is gone. Or sagas have not finished their cleanups.
+    /// The error is far more frequent than usual, or a task needs a person, and nothing shows that the cause is gone.
     Failing,
-    /// The cause seems to be gone, but many tasks have not been retried or requeued yet.
+    /// The cause seems to be gone, but tasks have not been retried or requeued yet.
     Recovering,
     /// An operator has paused the queue, the group or the task.
     Paused,
@@ -105,7 +102,7 @@ pub(crate) enum ErrorState {
     Isolated,
     /// Workflows have handled the error, or were undone.
     Handled,
-    /// Few tasks are affected, or they have failed once and are retried soon, or they have just met a rate limit.
+    /// The error is about as frequent as usual, or its tasks have just met a rate limit.
     Minor,
     /// The tasks have been dead letters for more than eight hours.
     Old,
@@ -122,7 +119,7 @@ pub(crate) enum PauseScope<'a> {
 impl CommonError {
     /// Returns a key that sorts the most urgent error first.
     pub(crate) fn urgency(&self) -> (bool, ErrorState, bool, Reverse<u64>) {
-        (!self.is_about_cleanups(), self.state, !self.is_outage, Reverse(self.count + self.tasks_behind))
+        (!self.is_about_cleanups(), self.state, self.outage.is_none(), Reverse(self.count + self.tasks_behind))
     }
 
     /// Returns true if a pause would save attempts.
@@ -149,22 +146,25 @@ impl CommonError {
         self.dead_letters.count > 0 && self.kind == ErrorKind::Undone
     }
 
-    /// Returns the recent successes of its task names, in its group if it has one.
-    pub(super) fn successes<'a>(&self, recent: &'a RecentSuccesses) -> Vec<&'a TaskSummary> {
-        let tasks = self.names.iter().flat_map(|name| recent.named(name));
-        tasks.filter(|task| self.group.is_none() || self.group == task.group).collect()
+    /// Returns true if the error is more than a healthy service has. A workflow may expect an error, such as a declined
+    /// card, but not one that a deployment has caused, that keeps its steps waiting, or that every step has.
+    pub(in crate::diagnostics) fn is_incident(&self) -> bool {
+        let is_unexpected = |outage: &Outage| {
+            outage.suspect.is_some() || self.stuck > 0 || outage.is_total && self.kind != ErrorKind::Undone
+        };
+        let is_outage = self.outage.as_ref().is_some_and(|outage| !self.is_handled || is_unexpected(outage));
+        // During a deployment, the quick retries of a blocked workflow reach a suitable worker.
+        self.is_stranded || is_outage && self.kind != ErrorKind::Blocked
+    }
+
+    /// Returns true if later attempts have done better, or the suspected version has been replaced.
+    pub(in crate::diagnostics) fn is_over(&self) -> bool {
+        self.outage.as_ref().is_some_and(|outage| outage.is_over)
     }
 
     /// Returns the version that probably introduced the error.
     pub(crate) fn suspected_version(&self) -> Option<&str> {
-        self.suspect.as_ref().map(|suspect| suspect.version.name.as_str())
-    }
-
-    /// Returns true if the queue has workers, and none of them runs the suspected version.
-    pub(crate) fn is_version_replaced(&self, overview: &Overview) -> bool {
-        let Some(version) = self.suspected_version() else { return false };
-        let mut workers = overview.workers_of(&self.queue).peekable();
-        workers.peek().is_some() && workers.all(|worker| worker.version != version)
+        Some(&self.outage.as_ref()?.suspect.as_ref()?.name)
     }
 
     /// Returns the task name, if all tasks have the same.
@@ -201,9 +201,9 @@ impl CommonError {
 
     /// Returns the repair if something is known about the cause.
     pub(crate) fn specific_repair(&self) -> Option<String> {
-        Some(match &self.suspect {
+        Some(match self.outage.as_ref().filter(|outage| outage.suspect.is_some()) {
             _ if self.kind == ErrorKind::RateLimited => "restore the service or raise its quota".into(),
-            Some(Suspect { last_good: Some(version), .. }) => format!("roll back to version {version} or deploy a fix"),
+            Some(Outage { last_good: Some(version), .. }) => format!("roll back to version {version} or deploy a fix"),
             Some(_) => "roll back or deploy a fix".into(),
             None if self.group.is_some() => "fix the data, credentials or endpoint of this group".into(),
             None => return None,
@@ -236,9 +236,10 @@ impl CommonError {
     /// Returns what is known about the tasks, apart from their queue and their error.
     pub(crate) fn facts(&self, now: Timestamp) -> Vec<(&'static str, String)> {
         let tasks = |tasks| (tasks > 0).then(|| number(tasks) + if self.is_partial { "+" } else { "" });
-        let version = match &self.suspect {
-            Some(Suspect { version, .. }) => {
-                Some(format!("only {}, since {}", version.name, minute(version.since, now)))
+        let version = match self.outage.as_ref().and_then(|outage| outage.suspect.as_ref()) {
+            Some(version) => {
+                let share = if self.versions.len() > 1 { "mostly" } else { "only" };
+                Some(format!("{share} {}, since {}", version.name, minute(version.since, now)))
             }
             None => (!self.versions.is_empty()).then(|| list(&self.versions)),
         };

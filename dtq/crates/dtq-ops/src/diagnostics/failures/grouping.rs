@@ -16,15 +16,6 @@ pub(super) struct Alike<'a> {
     pub(super) tasks: Vec<&'a TaskSummary>,
 }
 
-impl Alike<'_> {
-    /// Returns true if the last error of another task was like these.
-    pub(super) fn matches(&self, other: &TaskSummary) -> bool {
-        let Some(failure) = &other.last_failure else { return false };
-        failure.kind == self.kind
-            && self.pattern.as_ref().is_none_or(|pattern| *pattern == pattern_of(&failure.message))
-    }
-}
-
 /// Groups tasks by the kind and the pattern of their error. The tasks of a group keep their order.
 pub(super) fn by_pattern<'a>(tasks: impl IntoIterator<Item = &'a TaskSummary>) -> Vec<Alike<'a>> {
     let mut groups = BTreeMap::new();

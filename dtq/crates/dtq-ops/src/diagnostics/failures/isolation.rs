@@ -6,10 +6,12 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use dtq_core::types::{ErrorKind, TaskSummary, Timestamp};
+use dtq_core::store::StoreError;
+use dtq_core::types::{ErrorKind, QueueName, Status, TaskSummary, Timestamp};
+use dtq_runtime::client::Client;
 
-use super::sample::{MIN_FAILURES, Sample, failed_at, is_stuck, kind_of};
-use super::series::TaskSeries;
+use super::history::History;
+use super::sample::{MAX_SCAN, MIN_FAILURES, Sample, failed_at, is_stuck, kind_of};
 
 /// This many groups are few, plus one for every [`HEALTHY_PER_FAILING`] groups that succeed.
 const FEW: usize = 3;
@@ -63,9 +65,23 @@ impl FailingGroup<'_> {
     }
 }
 
-/// Returns the groups that keep failing. Returns `None` if they are not few, or if nothing shows that the others
-/// succeed. `successes` are the latest ones of the same task name.
-pub(super) fn by_records<'a>(groups: &FailingGroups<'a>, successes: &[TaskSummary]) -> Option<Vec<&'a str>> {
+/// Returns the groups of a task name that keep failing. Returns `None` if they are not few, or if nothing shows that
+/// the others succeed.
+pub(super) async fn find<'a>(
+    client: &Client,
+    queue: &QueueName,
+    name: &str,
+    groups: &FailingGroups<'a>,
+    history: &History<'_>,
+) -> Result<Option<Vec<&'a str>>, StoreError> {
+    let successes = client.queue(queue).tasks().status(Status::Succeeded).task(name).newest_first();
+    Ok(match &successes.max_scan(MAX_SCAN).page(None, 200).await?.tasks[..] {
+        [] => history.last_successes(name).and_then(|(start, count)| by_counts(groups, start, count)),
+        successes => by_records(groups, successes),
+    })
+}
+
+fn by_records<'a>(groups: &FailingGroups<'a>, successes: &[TaskSummary]) -> Option<Vec<&'a str>> {
     let start = successes.iter().filter_map(|task| task.finished_at).min()?;
     let mut last_success = HashMap::new();
     for task in successes {
@@ -90,10 +106,9 @@ pub(super) fn by_records<'a>(groups: &FailingGroups<'a>, successes: &[TaskSummar
     are_few.then(|| failing.into_iter().filter(|(_, group)| group.is_persistent()).map(|(name, _)| name).collect())
 }
 
-/// Does the same when the records of the successes have expired, as in a quiet night. The series does not know their
+/// Does the same when the records of the successes have expired, as in a quiet night. The counts do not know their
 /// groups, so this compares numbers of tasks.
-pub(super) fn by_counts<'a>(groups: &FailingGroups<'a>, series: &TaskSeries) -> Option<Vec<&'a str>> {
-    let (start, succeeded) = series.last_successes()?;
+fn by_counts<'a>(groups: &FailingGroups<'a>, start: Timestamp, succeeded: u64) -> Option<Vec<&'a str>> {
     let tasks = groups.values().flat_map(|group| group.tasks.iter().chain(&group.behind));
     let failing = tasks.filter(|task| task.enqueued_at >= start).count();
     let persistent = groups.iter().filter(|(_, group)| group.is_persistent()).map(|(name, _)| *name);

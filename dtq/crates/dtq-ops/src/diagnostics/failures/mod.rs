@@ -1,32 +1,34 @@
 //! What is failing: the tasks whose last attempt failed, grouped by their error.
 //!
-//! `sample.rs` reads the retries and the dead letters, `isolation.rs` finds the groups that fail while the others
-//! succeed, and `grouping.rs` sorts the tasks by their error. `investigation.rs` finds out what they have in common and
-//! whether they need attention. The Overview, the Failures page, `doctor`, the `failures` command and the metrics all
-//! show that result.
+//! `sample.rs` reads the retries and the dead letters, `grouping.rs` sorts them by their error, and `isolation.rs` finds
+//! the groups that fail while the others succeed. `history.rs` reads how often the workers have had each error, and
+//! `rule.rs` decides whether that is a problem. `investigation.rs` puts this together. The Overview, the Failures page,
+//! `doctor`, the `failures` command and the metrics all show that result.
 
 mod error;
 mod grouping;
+mod history;
 mod investigation;
 mod isolation;
+mod rule;
 mod sample;
-mod series;
-mod versions;
+mod steps;
 
+use std::cmp::Reverse;
 use std::collections::HashSet;
 
 use dtq_core::store::StoreError;
-use dtq_core::types::{QueueName, TaskSummary};
+use dtq_core::types::{QueueName, SeriesSpan, TaskSummary};
+use dtq_runtime::admin::outcomes::Outcomes;
 use dtq_runtime::admin::unavailable::Unavailable;
 use dtq_runtime::client::Client;
 #[cfg(feature = "web")]
 pub(crate) use error::PauseScope;
 pub(crate) use error::{CommonError, ErrorState, Selection};
-use investigation::Investigation;
+use history::{History, Outage};
 pub(crate) use investigation::MAX_SHOWN;
-pub(super) use sample::MIN_FAILURES;
-use sample::{Sample, failed_lately};
-pub(super) use series::is_broken;
+use investigation::{Investigation, LONG_QUIET};
+use sample::{Sample, failed_at, failed_lately};
 
 use crate::common::overview::{CheckDepth, Overview, QueueState, read_each};
 
@@ -35,6 +37,8 @@ use crate::common::overview::{CheckDepth, Overview, QueueState, read_each};
 pub(crate) struct Failures {
     /// The most urgent first.
     pub(crate) errors: Vec<CommonError>,
+    /// The task names that are failing although no record shows it, because those are deleted, or retries succeed.
+    pub(super) unrecorded: Vec<(QueueName, String, Outage)>,
     /// The queues whose tasks could not be listed.
     pub(crate) unreadable: Vec<(QueueName, StoreError)>,
 }
@@ -46,7 +50,10 @@ impl Failures {
         let results = read_each(&overview.queues, |queue| errors_of(client, overview, queue)).await;
         for (queue, result) in overview.queues.iter().zip(results) {
             match result {
-                Ok(errors) => failures.errors.extend(errors),
+                Ok(found) => {
+                    failures.errors.extend(found.errors);
+                    failures.unrecorded.extend(found.unrecorded);
+                }
                 Err(error) if error.is_transient() => return Err(error),
                 Err(error) => failures.unreadable.push((queue.name.clone(), error)),
             }
@@ -81,8 +88,8 @@ impl Failures {
     }
 }
 
-async fn errors_of(client: &Client, overview: &Overview, queue: &QueueState) -> Result<Vec<CommonError>, StoreError> {
-    let horizon = overview.now().minus(series::RECENT.length());
+async fn errors_of(client: &Client, overview: &Overview, queue: &QueueState) -> Result<Failures, StoreError> {
+    let horizon = overview.now().minus(SeriesSpan::EightHours.length());
     let mut recent = Sample::default();
     let mut old = Sample::default();
     if has_retries(queue) {
@@ -93,7 +100,9 @@ async fn errors_of(client: &Client, overview: &Overview, queue: &QueueState) -> 
         old = recent.add_finished(client, queue, size, horizon, overview.depth).await?;
     }
 
-    let investigation = Investigation { client, overview, queue, horizon };
+    let names = failing_names(client, queue, &recent).await?;
+    let history = History::read(client, overview, &queue.name, names.clone()).await?;
+    let investigation = Investigation { client, overview, queue, history: &history, horizon };
     let mut errors = investigation.recent_errors(&recent).await?;
     errors.extend(investigation.old_errors(&old));
     if overview.depth == CheckDepth::Full && queue.stats.expired > 0 {
@@ -107,7 +116,30 @@ async fn errors_of(client: &Client, overview: &Overview, queue: &QueueState) -> 
         let letters = Vec::from_iter(recent.tasks.iter().chain(&old.tasks).filter(is_selected));
         check_requeue(client, error, &letters).await?;
     }
-    Ok(errors)
+
+    let is_explained =
+        |name: &String| errors.iter().any(|error| error.state < ErrorState::Minor && error.names.contains(name));
+    let unrecorded = names.into_iter().filter(|name| !is_explained(name)).filter_map(|name| {
+        let outage = history.outage(std::slice::from_ref(&name), &Outcomes::failures, true)?;
+        let is_current = !outage.is_over && overview.now().since(outage.time.end) < LONG_QUIET;
+        is_current.then(|| (queue.name.clone(), name, outage))
+    });
+    Ok(Failures { unrecorded: unrecorded.collect(), errors, unreadable: Vec::new() })
+}
+
+/// Returns the task names to judge: those with most failures in the last minutes, and then the latest of the sample.
+async fn failing_names(client: &Client, queue: &QueueState, sample: &Sample) -> Result<Vec<String>, StoreError> {
+    let mut names = Vec::new();
+    if queue.minutes.iter().rev().take(6).any(|point| point.counts.failures() > 0) {
+        let mut counts = Vec::from_iter(client.queue(&queue.name).task_counts().await?.1);
+        counts.sort_by_key(|(_, counts)| Reverse(counts.failures()));
+        names.extend(counts.into_iter().take_while(|(_, counts)| counts.failures() > 0).map(|(name, _)| name));
+    }
+    let mut tasks = Vec::from_iter(&sample.tasks);
+    tasks.sort_by_key(|task| failed_at(task).map(Reverse));
+    let mut seen = HashSet::new();
+    let all = names.iter().chain(tasks.iter().map(|task| &task.task));
+    Ok(all.filter(|name| seen.insert(*name)).take(MAX_SHOWN).cloned().collect())
 }
 
 /// Finds out whether a plain requeue applies to the dead letters of an error, from the histories of a few.

@@ -12,14 +12,14 @@ use dtq_runtime::workflow::attempt::QUICK_RETRIES;
 
 use crate::common::overview::{CheckDepth, QueueState};
 
-/// Fewer tasks with the same error are no problem.
-pub(in crate::diagnostics) const MIN_FAILURES: u64 = 5;
+/// Fewer tasks with the same error, or in the same group, are only occasional.
+pub(super) const MIN_FAILURES: u64 = 5;
 
 /// Bounds a search among finished tasks, which would otherwise examine 25,000 of them before it gives up.
 pub(super) const MAX_SCAN: usize = 100;
 
-/// A busy service always has tasks that fail once and succeed seconds later. A first failure only counts towards a
-/// problem if it delays its task for this long.
+/// A busy service always has tasks that fail once and succeed seconds later. A first failure only counts as
+/// being stuck if it delays its task for this long.
 const LONG_BACKOFF: Duration = Duration::from_secs(60);
 
 /// How many dead letters a light check reads at a time.
@@ -173,28 +173,6 @@ pub(super) fn names_of(tasks: &[&TaskSummary]) -> Vec<String> {
     let mut names = Vec::from_iter(counts.keys().copied().cloned());
     names.sort_by_key(|name| Reverse(counts[name]));
     names
-}
-
-/// The latest successes of the task names that are failing. They show which groups work, and whether retries succeed.
-#[derive(Default)]
-pub(super) struct RecentSuccesses(HashMap<String, Vec<TaskSummary>>);
-
-impl RecentSuccesses {
-    /// Returns those with the name of a failing task, and reads them if necessary.
-    pub(super) async fn like(&mut self, client: &Client, task: &TaskSummary) -> Result<&[TaskSummary], StoreError> {
-        if !self.0.contains_key(&task.task) {
-            // It takes more tasks to compare groups.
-            let count = if task.group.is_some() { 200 } else { 50 };
-            let tasks = client.queue(task.id.queue()).tasks().status(Status::Succeeded).task(&task.task);
-            self.0.insert(task.task.clone(), tasks.newest_first().max_scan(MAX_SCAN).page(None, count).await?.tasks);
-        }
-        Ok(&self.0[&task.task])
-    }
-
-    /// Returns those that have been read for a task name.
-    pub(super) fn named(&self, name: &str) -> &[TaskSummary] {
-        self.0.get(name).map_or(&[], Vec::as_slice)
-    }
 }
 
 /// Returns when a task failed. That is unknown while its retry is queued or running.
