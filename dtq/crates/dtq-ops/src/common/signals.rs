@@ -4,6 +4,7 @@ use dtq_core::types::{Record, stored_secrets};
 use dtq_runtime::client::Client;
 use dtq_runtime::registry::Registry;
 use dtq_runtime::registry::definition::Definition;
+use dtq_runtime::workflow::runtime::{Host, Runtime};
 use dtq_runtime::workflow::{Signal, SignalError};
 use serde_json::value::RawValue;
 
@@ -13,7 +14,8 @@ pub(crate) fn parse_value(text: &str, example: &str) -> Result<Box<RawValue>, St
         .map_err(|error| format!("not valid JSON: {error}; put text in double quotes, as in {example}"))
 }
 
-/// Sends a signal, unless the task is known not to be a workflow. `registry` has the tasks of this program.
+/// Sends a signal, unless the task is known not to be a workflow, or to wait for another type.
+/// `registry` has the tasks of this program.
 pub(crate) async fn send(
     client: &Client,
     registry: Option<&Registry>,
@@ -28,6 +30,19 @@ pub(crate) async fn send(
     if let Some(value) = value {
         stored_secrets::reject(value.get().as_bytes())
             .map_err(|detail| SignalError::invalid(name.to_owned(), detail))?;
+    }
+    // Only the function knows the type, so this replays it. If that fails, a worker decides.
+    if let Some(function) = registry.and_then(|registry| registry.get(&task.task))
+        && !task.status.is_terminal()
+        && let Ok(runtime) = Runtime::new(0, Host::Check)
+        && let Some(mut history) = client.export_history(&task.id).await?
+    {
+        history.add_signal(name.to_owned(), value.unwrap_or(RawValue::NULL).to_owned());
+        let forecast = client.scope(function.replay(history, &runtime)).await;
+        if forecast.is_ok_and(|forecast| forecast.skips_latest_signal) {
+            let detail = "its value does not have the type that the workflow waits for".to_owned();
+            return Err(SignalError::invalid(name.to_owned(), detail));
+        }
     }
     client.signal(&task.id, Signal::dynamic(name), value).await
 }

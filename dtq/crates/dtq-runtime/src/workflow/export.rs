@@ -55,6 +55,13 @@ impl HistoryExport {
         &self.task
     }
 
+    /// Appends a signal that has not been sent, so that a replay shows whether the workflow could read it.
+    #[doc(hidden)]
+    pub fn add_signal(&mut self, name: String, value: Box<RawValue>) {
+        let at = self.entries.last().map_or(0, |&(at, _)| at);
+        self.entries.push((at, HistoryEntry::Signal { name, value }));
+    }
+
     /// Does what the next attempt would do at the time of the last entry, but writes nothing.
     pub(crate) async fn replay(
         self,
@@ -82,9 +89,12 @@ impl HistoryExport {
 }
 
 /// What the next attempt of a workflow would find, if it is not blocked.
+#[derive(Default)]
 pub struct Forecast {
     /// Why it could not read a step result or a signal that it has yet to receive.
     pub unreadable: Option<String>,
+    /// True if it cannot decode the latest signal, although it waits for one with that name.
+    pub skips_latest_signal: bool,
     /// A deprecated patch whose old branch it may still need.
     pub early_deprecation: Option<String>,
 }
@@ -93,10 +103,10 @@ fn forecast(program: &Program, mut journal: Journal) -> Result<Forecast, Stop> {
     let _muted = function::mute();
     let unreadable_secret = first_unreadable_secret(&journal);
     match journal.requeue {
-        Some(Requeue::Restart) => return Ok(Forecast { unreadable: unreadable_secret, early_deprecation: None }),
+        Some(Requeue::Restart) => return Ok(Forecast { unreadable: unreadable_secret, ..Forecast::default() }),
         Some(Requeue::Reopen | Requeue::SkipFailed) => match requeue::plan(program, journal.clone()) {
             Ok(entry) => journal.apply(journal.now, entry),
-            Err(Stop::Failed(_)) => return Ok(Forecast { unreadable: unreadable_secret, early_deprecation: None }),
+            Err(Stop::Failed(_)) => return Ok(Forecast { unreadable: unreadable_secret, ..Forecast::default() }),
             Err(stop) => return Err(stop),
         },
         None => {}
@@ -119,7 +129,11 @@ fn forecast(program: &Program, mut journal: Journal) -> Result<Forecast, Stop> {
             signal.name
         )
     });
-    Ok(Forecast { unreadable: unreadable_secret.or(skipped), early_deprecation: execution.early_deprecation() })
+    Ok(Forecast {
+        unreadable: unreadable_secret.or(skipped),
+        skips_latest_signal: journal.signals.keys().max().is_some_and(|last| execution.mailbox.skipped.contains(last)),
+        early_deprecation: execution.early_deprecation(),
+    })
 }
 
 /// Returns the error for the first secret that this program cannot decrypt, among the unread signals and the results of
