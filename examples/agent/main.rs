@@ -16,9 +16,10 @@ use axum::response::sse::{Event, KeepAlive};
 use axum::response::{Html, IntoResponse, Sse};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use dtq::Update;
 use dtq::prelude::*;
+use dtq::types::Status;
 use dtq::web::{Access, Role, Site};
+use dtq::{ResultError, Update};
 use futures_util::StreamExt;
 use serde_json::json;
 use tasks::{APPROVAL, agent};
@@ -46,6 +47,15 @@ async fn cancel(Path(id): Path<TaskId>) -> Reply<()> {
     conversation(id)?.cancel("the visitor has stopped it").await.map(drop).map_err(unavailable)
 }
 
+/// The dashboard has the details.
+fn in_plain_words(error: &ResultError) -> &'static str {
+    match error {
+        ResultError::NotSucceeded { status: Status::Cancelled, .. } => "Stopped.",
+        ResultError::NotFound { .. } => "This conversation is no longer stored.",
+        _ => "Something went wrong. Please ask again.",
+    }
+}
+
 async fn follow(Path(id): Path<TaskId>, headers: HeaderMap) -> Reply<impl IntoResponse> {
     // A browser that has lost its connection sends the id of the last event.
     let position = headers.get("last-event-id").and_then(|id| id.to_str().ok()?.parse().ok());
@@ -55,7 +65,7 @@ async fn follow(Path(id): Path<TaskId>, headers: HeaderMap) -> Reply<impl IntoRe
             Update::Log(line) => Some(event(json!({ "line": line })).id(line.position.to_string())),
             Update::Progress(progress) => Some(event(json!({ "question": progress.message }))),
             Update::Finished(Ok(_)) => Some(event(json!({ "end": "Done." }))),
-            Update::Finished(Err(error)) => Some(event(json!({ "end": error.to_string() }))),
+            Update::Finished(Err(error)) => Some(event(json!({ "end": in_plain_words(&error) }))),
             _ => None,
         };
         ready(event.map(Ok::<_, Infallible>))

@@ -38,7 +38,10 @@ with ExitStack() as stack:
         if is_cut_off is not None:
             assert reached.inner_text() != ANSWER[is_cut_off], "the worker was killed too late"
         else:
+            page.reload()
+            expect(paragraphs).to_have_text(ANSWER[:3])
             conversation.get_by_role("button", name="Allow").click()
+            expect(conversation.get_by_role("button", name="Deny")).to_be_disabled()
         worker = start(stack, "AGENT_WORKER", folder, log)
     expect(conversation.locator("output")).to_have_text("Done.")
     expect(paragraphs).to_have_text(ANSWER)
@@ -51,8 +54,12 @@ with ExitStack() as stack:
     stopped = ask(page)
     expect(stopped.locator("p")).to_contain_text("I am")
     stopped.get_by_role("button", name="Stop").click()
-    expect(stopped.locator("output")).to_contain_text("cancelled")
+    expect(stopped.locator("output")).to_have_text("Stopped.")
     expect(stopped.locator("p")).to_have_text("")
+
+    page.route("**/*", lambda request: request.abort(), times=1)
+    page.get_by_role("button", name="Ask").click()
+    expect(page.get_by_role("alert")).to_have_text("That did not work. Please try again.")
 
     conversation.get_by_role("link", name="History").click()
     expect(page.locator(".history")).to_contain_text("attempt 1 failed: its worker was lost")
