@@ -16,6 +16,15 @@ def act(page, label, reason):
         page.locator("details[open] button").first.click()
 
 
+def confirm(page, reason):
+    """Sends the form below the preview of a bulk action."""
+    for word in page.locator("[name=word]").all():
+        page.locator("[name=confirm]").fill(word.input_value())
+    page.locator("[name=reason]").fill(reason)
+    with page.expect_navigation():
+        page.locator("form.confirm button").click()
+
+
 def the_first_screen_has_cause_start_and_next_step(shop):
     for width, theme in [(1440, "light"), (1440, "dark"), (390, "light"), (390, "dark")]:
         page = shop.open(width=width, theme=theme)
@@ -116,10 +125,12 @@ def after_the_rollback_the_dead_letters_are_requeued(shop):
     act(page, "Resume gateway", "rolled back")
     for width in (390, 1440):
         page = shop.open("failures", width=width)
-        letters = page.locator("summary", has_text="Requeue").first.inner_text().split()[1].rstrip("+")
-        act(page, "Requeue", "rolled back")
-        requeued = re.fullmatch(r"([\d,]+) requeued\.\s*", page.locator("h1").inner_text()).group(1)
-        assert int(requeued.replace(",", "")) >= int(letters.replace(",", "")), (requeued, letters)
+        page.get_by_role("link", name=re.compile(r"Requeue \d")).first.click()
+        expect(page.locator("h1")).to_contain_text("This applies to")
+        letters = page.locator("h1").inner_text().split()[3]
+        check_layout(page)
+        confirm(page, "rolled back")
+        expect(page.locator("h1")).to_have_text(f"{letters} requeued.")
     page.goto("activity")
     expect(page.locator("main")).to_contain_text(re.compile("requeued .* in gateway: “rolled back”"))
 

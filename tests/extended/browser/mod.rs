@@ -1,5 +1,6 @@
 //! The examples `agent`, `dashboard` and `tenants` in a real browser.
 
+mod truth;
 mod workflow;
 
 use std::process::Command;

@@ -22,8 +22,8 @@ async fn a_queue_is_paused_limited_and_purged(w: &World) {
 
     w.advance(MINUTE);
     w.enqueue(task("later")).await;
-    page.press("Purge default", &[("confirm", "other")]).await.shows("nothing was changed");
-    assert_eq!(page.press("Purge default", &[("confirm", "default")]).await.headline(), "1,001 purged.");
+    page.press("Purge queue", &[("confirm", "other")]).await.shows("Nothing was changed");
+    assert_eq!(page.press("Purge queue", &[("confirm", "default")]).await.headline(), "1,001 purged.");
     assert_eq!((w.stats().await.queued, w.stats().await.running), (1, 1));
     open(w, "/activity").await.shows("purged 1,001 tasks in default");
 }
@@ -70,7 +70,9 @@ async fn a_schedule_is_run_paused_and_changed(w: &World) {
 async fn neither_a_reader_nor_another_site_can_send_a_form(w: &World) {
     w.enqueue(task("a")).await;
     let page = open(w, "/queue?name=default").await;
-    for button in ["Pause default", "Purge default", "Pause the group", "Limit the group"] {
+    let preview = page.preview("Purge queue", &[]).await.unwrap();
+    let buttons = ["Pause default", "Pause the group", "Limit the group"].map(|button| (&page, button));
+    for (page, button) in buttons.into_iter().chain([(&preview, "Purge 1 task")]) {
         for (role, origin) in [(Role::Read, "http://example.com"), (Role::Operate, "http://other.example")] {
             let (path, form) = page.form(button, &[]);
             assert_eq!(send(&site(w, role), Request::post(path).header("origin", origin), form).await.status, 403);
@@ -90,7 +92,7 @@ async fn tasks_that_became_ready_later_are_cancelled_only_if_the_page_included_t
     w.claim(0).await;
     assert_eq!(w.stats().await.queued, 5);
     assert_eq!(ready.press("Cancel all", &[]).await.headline(), "1 cancelled.");
-    assert_eq!(waiting.press("Purge default", &[]).await.headline(), "3 purged.");
+    assert_eq!(waiting.press("Purge queue", &[]).await.headline(), "3 purged.");
 }
 
 on_all_stores! {

@@ -57,11 +57,10 @@ async fn failing_tasks_are_paused_retried_and_resumed(w: &World) {
     w.heartbeat(info("w1"), ALIVE).await;
     for (scope, resume) in [("group", "queue resume"), ("charge", "queue limits"), ("default", "queue resume")] {
         for name in ["charge", if scope == "default" { "refund" } else { "charge" }] {
-            w.enqueue_many(3, || if scope == "group" { task(name).group("it's us") } else { task(name) }).await;
+            w.enqueue_many(8, || if scope == "group" { task(name).group("it's us") } else { task(name) }).await;
         }
-        for attempt in w.claim(6).await {
-            w.retry(&attempt, HOUR).await;
-        }
+        let retry = |_: &_| Transition::Retry { delay: HOUR, failure: failure("not yet") };
+        settle_on(w, &claim_request(0).worker, w.claim(16).await, retry).await;
         let [pause, retry] = [advice(w, "queue ").await, advice(w, "run-now").await];
         assert_eq!([offered(w, "To pause"), offered(w, "To retry now")], [[pause.as_str()], [retry.as_str()]]);
         assert!(run(w, &offered(w, "Example")[0]).contains("not yet"));
@@ -71,18 +70,18 @@ async fn failing_tasks_are_paused_retried_and_resumed(w: &World) {
 
         run(w, &pause);
         run(w, &retry);
-        assert!(w.claim(6).await.is_empty());
+        assert!(w.claim(16).await.is_empty());
         follow(w, resume).await;
-        for _ in 0..6 {
+        for _ in 0..16 {
             w.succeed(&w.claim(1).await[0]).await;
         }
     }
 }
 
 async fn dead_letters_are_discarded_purged_and_requeued(w: &World) {
-    for button in ["Discard 2", "Purge 2"] {
+    for (page, button) in [("/failures", "Discard 2"), ("/tasks?filter=status:dead_lettered", "Purge all")] {
         fail_many(w, 2, || task("charge"), "no `card` for 'it'").await;
-        open(w, "/failures").await.press(button, &[]).await;
+        open(w, page).await.press(button, &[]).await;
         assert_eq!(w.stats().await.dead_letters, 0);
     }
     fail_many(w, 2, || task("charge"), "no `card` for 'it'").await;

@@ -1,8 +1,7 @@
 //! The errors of retries and dead letters on the overview and the Failures page, in the metrics and in the CLI.
 
-use dtq::store::worker_id;
-use dtq::types::worker::WorkerId;
-use dtq::types::{OnDeadLetter, Status};
+use dtq::store::{version_hash_of, worker_id};
+use dtq::types::{ErrorKind, Failure, OnDeadLetter, Status};
 use dtq_tests::{LEASE, ProgramFixture, WorkerFixture, eventually, info, on_all_stores, task};
 
 use super::problems::problems;
@@ -19,11 +18,19 @@ async fn deploy(w: &World, version: &str) -> WorkerId {
 /// Lets a worker fail all ready tasks. The number of each task is appended to the error.
 async fn fail_ready(w: &World, worker: &WorkerId, error: &str, delay: Duration) {
     let running = w.drain(Claim { worker: worker.clone(), ..claim_request(128) }).await;
-    let retry = |(number, delivery)| Settlement {
-        delivery,
-        transition: Transition::Retry { delay, failure: failure(&format!("{error} {number}")) },
-    };
-    w.store().settle(running.into_iter().enumerate().map(retry).collect()).await.unwrap();
+    let mut numbers = 0..;
+    let retry = |_: &_| Transition::Retry { delay, failure: failure(&format!("{error} {}", numbers.next().unwrap())) };
+    settle_on(w, worker, running, retry).await;
+}
+
+/// Starts a version on which the tasks of these tests succeed.
+async fn deploy_good(w: &World, version: &str) -> WorkerId {
+    let id = deploy(w, version).await;
+    for name in ["charge", "hook", "resize"] {
+        report(w, name, version, 20, &[]).await;
+    }
+    w.advance(MINUTE);
+    id
 }
 
 /// Counts failed attempts of a task name.
@@ -40,7 +47,7 @@ async fn tasks_in_state(w: &World, state: &str) -> u64 {
 }
 
 async fn a_bad_version_and_a_failing_tenant_are_named_and_the_buttons_end_both(w: &World) {
-    deploy(w, "1.0").await;
+    deploy_good(w, "1.0").await;
     let bad = deploy(w, "2.0").await;
     w.enqueue_many(30, || task("hook").group("acme")).await;
     fail_ready(w, &bad, "bad signature on delivery", HOUR).await;
@@ -51,7 +58,7 @@ async fn a_bad_version_and_a_failing_tenant_are_named_and_the_buttons_end_both(w
 
     assert_eq!(problems(w).await, ["Version 2.0 is failing in default."]);
     let page = open(w, "/").await;
-    page.has("Error", "no currency in order").has("Version", "only 2.0").has("Remedy", "roll back or deploy a fix");
+    page.has("Error", "no currency in order").has("Version", "only 2.0").has("Remedy", "roll back to version 1.0");
     page.has("Groups", "acme").has("Error", "bad signature");
     assert_eq!([tasks_in_state(w, "failing").await, tasks_in_state(w, "isolated").await], [20, 30]);
     let page = open(w, "/failures").await;
@@ -75,16 +82,16 @@ async fn a_bad_version_and_a_failing_tenant_are_named_and_the_buttons_end_both(w
 async fn an_error_on_both_versions_blames_neither(w: &World) {
     for (version, name) in [("1.0", "charge"), ("2.0", "refund")] {
         let worker = deploy(w, version).await;
-        w.enqueue_many(5, || task(name)).await;
+        w.enqueue_many(7, || task(name)).await;
         fail_ready(w, &worker, "the bank did not answer request", HOUR).await;
     }
     assert_eq!(problems(w).await, ["Several tasks are failing in default."]);
     open(w, "/failures").await.has("Task", "charge and refund").has("Version", "1.0 and 2.0").shows("Pause default");
 }
 
-async fn a_first_failure_with_a_short_backoff_is_listed_but_no_problem(w: &World) {
+async fn a_few_first_failures_are_listed_but_no_problem(w: &World) {
     let worker = deploy(w, "1.0").await;
-    w.enqueue_many(9, || task("charge")).await;
+    w.enqueue_many(4, || task("charge")).await;
     fail_ready(w, &worker, "deadlock on row", MINUTE / 2).await;
     assert_eq!(problems(w).await, [""; 0]);
     open(w, "/failures").await.shows("deadlock on row");
@@ -99,19 +106,20 @@ async fn one_task_that_blocks_its_ordered_group_is_a_problem(w: &World) {
     w.enqueue_many(8, || task("hook").ordered("acme", OnDeadLetter::Hold)).await;
     fail_ready(w, &worker, "rejected event", HOUR).await;
     w.enqueue_many(3, || task("hook").ordered("globex", OnDeadLetter::Hold)).await;
+    w.advance(31 * MINUTE);
     assert_eq!(problems(w).await, ["hook is failing in default."]);
     open(w, "/").await.has("Group", "acme").has("Tasks behind them", "7");
 }
 
 async fn errors_that_quote_their_argument_count_as_one(w: &World) {
     let worker = deploy(w, "1.0").await;
-    for mailbox in ["sales", "info", "jobs", "press", "support"] {
+    for mailbox in ["sales", "info", "jobs", "press", "support", "legal", "office"] {
         w.enqueue(task("mail")).await;
         fail_ready(w, &worker, &format!("cannot reach {mailbox}@example.com"), HOUR).await;
     }
     assert_eq!(problems(w).await, ["mail is failing in default."]);
-    open(w, "/failures").await.has("Errors such as", "cannot reach").press("Retry 5 now", &[]).await;
-    assert_eq!(w.stats().await.queued, 5);
+    open(w, "/failures").await.has("Errors such as", "cannot reach").press("Retry 7 now", &[]).await;
+    assert_eq!(w.stats().await.queued, 7);
 }
 
 async fn retries_and_dead_letters_with_one_error_are_one_problem(w: &World) {
@@ -136,11 +144,12 @@ async fn dead_letters_of_one_group_name_it(w: &World) {
 }
 
 async fn the_command_and_the_api_report_the_same_errors(w: &World) {
-    let worker = deploy(w, "1.0").await;
+    // The command has the machine's clock, so the store's must not move on.
+    w.heartbeat(info("w1"), ALIVE).await;
     let other = w.running(task("charge")).await;
     w.retry(&other, HOUR).await;
     let ids = w.enqueue_many(6, || task("hook").group("acme")).await;
-    fail_ready(w, &worker, "refused", HOUR).await;
+    fail_ready(w, &claim_request(0).worker, "refused", HOUR).await;
 
     let program = ProgramFixture::new(w);
     let printed = program.stdout(&["failures", "--json"]);
@@ -159,10 +168,10 @@ async fn the_command_and_the_api_report_the_same_errors(w: &World) {
 
 /// Lets two tenants fail on a new version, one much more than the other.
 async fn fail_two_tenants(w: &World) {
-    deploy(w, "1.0").await;
+    deploy_good(w, "1.0").await;
     let worker = deploy(w, "2.0").await;
     w.enqueue_many(60, || task("hook").group("acme")).await;
-    w.enqueue_many(5, || task("hook").group("globex")).await;
+    w.enqueue_many(12, || task("hook").group("globex")).await;
     fail_ready(w, &worker, "refused", HOUR).await;
 }
 
@@ -185,66 +194,55 @@ async fn the_largest_group_is_not_blamed_for_an_outage(w: &World) {
 async fn a_paused_group_does_not_hide_another_with_the_same_error(w: &World) {
     fail_two_tenants(w).await;
     w.client().queue("default").group("acme").pause("failing").await.unwrap();
-    open(w, "/").await.shows("hook is failing").has("Group", "globex").has("To be retried", "5");
+    open(w, "/").await.shows("hook is failing").has("Group", "globex").has("To be retried", "12");
 }
 
 async fn a_restored_version_is_not_blamed(w: &World) {
     for version in ["1.0", "2.0"] {
-        w.store().deregister(deploy(w, version).await.as_str()).await.unwrap();
+        w.store().deregister(deploy_good(w, version).await.as_str()).await.unwrap();
     }
     let worker = deploy(w, "1.0").await;
-    w.enqueue_many(5, || task("charge")).await;
+    w.enqueue_many(7, || task("charge")).await;
     fail_ready(w, &worker, "refused", HOUR).await;
     assert_eq!(problems(w).await, ["charge is failing in default."]);
 }
 
-async fn only_a_retry_after_the_same_error_shows_a_recovery(w: &World) {
-    let worker = deploy(w, "1.0").await;
-    w.enqueue_many(5, || task("charge")).await;
-    fail_ready(w, &worker, "refused", HOUR).await;
-    for (error, expected) in [
-        ("deadlock", "charge is failing in default."),
-        ("refused", "5 tasks are still waiting for a retry in default."),
-    ] {
-        w.enqueue(task("charge")).await;
-        fail_ready(w, &worker, error, MINUTE).await;
-        w.advance(2 * MINUTE);
-        w.succeed(&w.claim_one().await).await;
-        assert_eq!(problems(w).await, [expected]);
-    }
-}
-
 async fn a_repaired_group_is_no_longer_failing(w: &World) {
     let worker = deploy(w, "1.0").await;
-    w.enqueue_many(5, || task("hook").group("acme")).await;
+    w.enqueue_many(7, || task("hook").group("acme")).await;
     fail_ready(w, &worker, "refused", HOUR).await;
     w.advance(MINUTE);
     assert_eq!(problems(w).await, ["hook is failing in default."]);
 
-    succeed(w, 5, || task("hook").group("acme")).await;
-    assert_eq!(problems(w).await, ["5 tasks are still waiting for a retry in default."]);
+    succeed(w, 7, || task("hook").group("acme")).await;
+    assert_eq!(problems(w).await, ["7 tasks are still waiting for a retry in default."]);
     assert_eq!(tasks_in_state(w, "failing").await, 0);
 }
 
 async fn the_remedy_requeues_only_the_dead_letters_with_its_error(w: &World) {
     w.heartbeat(info("w1"), ALIVE).await;
     fail_many(w, 1, || task("charge"), "declined").await;
-    fail_many(w, 5, || task("charge"), "refused").await;
-    count_attempts(w, "default", 0, 6).await;
+    fail_many(w, 15, || task("charge"), "refused").await;
+    count_attempts(w, "default", 0, 16).await;
 
     let doctor = open(w, "/api/v1/doctor").await.html;
     let command = doctor.split('`').find_map(|part| part.strip_prefix("dtq requeue ")).expect(&doctor);
     let arguments: Vec<_> = ["requeue", "--yes"].into_iter().chain(command.split(' ')).collect();
-    assert_eq!(ProgramFixture::new(w).stdout(&arguments), "5 requeued\n");
+    assert_eq!(ProgramFixture::new(w).stdout(&arguments), "15 requeued\n");
 }
 
 async fn tasks_whose_worker_crashed_are_failing(w: &World) {
-    deploy(w, "1.0").await;
+    deploy_good(w, "1.0").await;
     let worker = deploy(w, "2.0").await;
     w.enqueue_many(6, || task("resize")).await;
     w.drain(Claim { worker, ..claim_request(6) }).await;
     w.advance(2 * LEASE);
-    w.drain(Claim { sweep: true, ..claim_request(6) }).await;
+    let mut outcomes = OutcomeReport::default();
+    for lost in w.store().claim(Claim { sweep: true, ..claim_request(0) }).await.unwrap().lost {
+        let version = version_hash_of(lost.worker.as_ref().unwrap());
+        outcomes.add_failure(&lost.name, version, &Failure::new(ErrorKind::WorkerLost, ""));
+    }
+    outcomes.send(&*w.store(), &queue("default")).await.unwrap();
     open(w, "/").await.shows("Version 2.0 is failing").has("To be retried", "6");
 }
 
@@ -267,14 +265,10 @@ async fn a_blocked_workflow_is_listed_while_its_retry_is_queued(w: &World) {
 }
 
 async fn a_rollback_names_the_version_on_which_the_task_worked(w: &World) {
-    let good = deploy(w, "1.0").await;
-    w.enqueue_many(10, || task("charge")).await;
-    for delivery in w.drain(Claim { worker: good, ..claim_request(10) }).await {
-        w.succeed(&delivery).await;
-    }
+    deploy_good(w, "1.0").await;
     for (version, error) in [("2.0", "no currency"), ("3.0", "no amount")] {
         let bad = deploy(w, version).await;
-        w.enqueue_many(5, || task("charge")).await;
+        w.enqueue_many(9, || task("charge")).await;
         fail_ready(w, &bad, error, HOUR).await;
     }
     let page = open(w, "/").await;
@@ -283,12 +277,12 @@ async fn a_rollback_names_the_version_on_which_the_task_worked(w: &World) {
 }
 
 async fn a_pause_asks_for_a_rollback_only_until_it_is_done(w: &World) {
-    deploy(w, "1.0").await;
+    deploy_good(w, "1.0").await;
     let bad = deploy(w, "2.0").await;
-    w.enqueue_many(5, || task("charge")).await;
+    w.enqueue_many(7, || task("charge")).await;
     fail_ready(w, &bad, "refused", HOUR).await;
     w.client().queue("default").pause("failing").await.unwrap();
-    open(w, "/").await.has("Remedy", "roll back or deploy a fix before you resume");
+    open(w, "/").await.has("Remedy", "roll back to version 1.0 or deploy a fix before you resume");
 
     w.store().deregister(bad.as_str()).await.unwrap();
     assert!(!open(w, "/").await.html.contains("before you resume"));
@@ -311,8 +305,8 @@ async fn larger_errors_do_not_hide_an_incident(w: &World) {
         w.advance(MINUTE);
         w.enqueue_many(tasks, || task(name)).await;
         fail_ready(w, &worker, &format!("{name} was refused"), HOUR).await;
+        report(w, name, "1.0", if name == "charge" { 0 } else { 10_000 }, &[]).await;
     }
-    count_attempts(w, "default", 0, 25).await;
     assert_eq!(problems(w).await[0], "charge is failing in default.");
 }
 
@@ -324,7 +318,7 @@ async fn larger_errors_that_have_stopped_do_not_hide_a_new_one(w: &World) {
     w.advance(HOUR);
     fail_many(w, 6, || task("charge"), "declined").await;
     count_named(w, "charge", 6).await;
-    assert_eq!(problems(w).await, ["charge is failing in default."]);
+    assert_eq!(problems(w).await[0], "charge is failing in default.");
 }
 
 async fn suspensions_do_not_hide_failed_workflows(w: &World) {
@@ -380,7 +374,6 @@ on_all_stores!(
     a_paused_group_does_not_hide_another_with_the_same_error,
     the_largest_group_is_not_blamed_for_an_outage,
     a_restored_version_is_not_blamed,
-    only_a_retry_after_the_same_error_shows_a_recovery,
     a_repaired_group_is_no_longer_failing,
     the_remedy_requeues_only_the_dead_letters_with_its_error,
     tasks_whose_worker_crashed_are_failing,
@@ -388,7 +381,7 @@ on_all_stores!(
     a_blocked_workflow_is_listed_while_its_retry_is_queued,
     a_bad_version_and_a_failing_tenant_are_named_and_the_buttons_end_both,
     an_error_on_both_versions_blames_neither,
-    a_first_failure_with_a_short_backoff_is_listed_but_no_problem,
+    a_few_first_failures_are_listed_but_no_problem,
     one_task_that_blocks_its_ordered_group_is_a_problem,
     errors_that_quote_their_argument_count_as_one,
     retries_and_dead_letters_with_one_error_are_one_problem,

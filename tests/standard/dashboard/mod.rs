@@ -3,6 +3,7 @@
 
 mod actions;
 mod commands;
+mod confirm;
 mod failures;
 mod groups;
 mod large_store;
@@ -11,6 +12,8 @@ mod problems;
 mod quiet;
 mod remedies;
 mod requeue;
+mod results;
+mod verdicts;
 mod workflows;
 
 use std::time::Duration;
@@ -19,9 +22,11 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::{HeaderMap, Request, request};
 use dtq::Client;
-use dtq::store::{Claim, Measurement, Settlement, Transition};
-use dtq::types::TaskId;
+use dtq::store::outcomes::OutcomeReport;
+use dtq::store::{Claim, Measurement, Settlement, Transition, version_hash};
 use dtq::types::metrics::AttemptCounts;
+use dtq::types::worker::WorkerId;
+use dtq::types::{Delivery, TaskId};
 use dtq::web::{Access, Role, Site};
 use dtq_tests::{TaskBuilder, World, claim_request, failure, http, queue, with};
 use tower::ServiceExt;
@@ -156,9 +161,34 @@ impl Page {
         )
     }
 
-    /// Presses a button, and `Continue` until a bulk action has ended.
+    /// Presses the button of a bulk action, and returns its preview. Returns `None` for any other button.
+    async fn preview(&self, label: &str, typed: &[(&str, &str)]) -> Option<Self> {
+        let labelled = |tag, end| between(&self.html, tag, end).find(|html| html.ends_with(&format!(">{label}")));
+        let link = match labelled("<button form=\"filtering\"", "</button>") {
+            Some(button) => {
+                let (_, fields) = self.form("Search", typed);
+                format!("confirm?{fields}action={}", attribute(button, "value"))
+            }
+            None => attribute(labelled("<a class=\"button\"", "</a>")?, "href"),
+        };
+        let page = get(&self.site, &self.resolve(&link)).await;
+        if !page.html.contains("Count the tasks") {
+            return Some(page);
+        }
+        let (path, fields) = page.form("Count the tasks", typed);
+        Some(get(&self.site, &format!("{path}?{fields}")).await)
+    }
+
+    /// Presses a button. For a bulk action, it confirms the preview, and presses `Continue` until the end.
     pub(crate) async fn press(&self, label: &str, typed: &[(&str, &str)]) -> Self {
-        let mut form = self.form(label, typed);
+        let mut form = match self.preview(label, typed).await {
+            Some(preview) => {
+                let form = between(&preview.html, "<form class=\"confirm\" method", "</button>").next();
+                let Some(form) = form else { return preview };
+                preview.form(form.rsplit_once('>').unwrap().1, typed)
+            }
+            None => self.form(label, typed),
+        };
         loop {
             let page = send(&self.site, Request::post(form.0).header("origin", "http://example.com"), form.1).await;
             if !page.html.contains("id=\"next-part\"") {
@@ -169,23 +199,59 @@ impl Page {
     }
 }
 
-/// Makes dead letters in a queue without ready tasks.
-async fn fail_many(w: &World, count: usize, like: impl Fn() -> TaskBuilder, error: &str) -> Vec<TaskId> {
+/// Returns the hash of a worker's version, under which it reports its outcomes.
+async fn hash_of(w: &World, worker: &WorkerId) -> String {
+    let workers = w.client().workers().await.unwrap();
+    version_hash(workers.iter().find(|own| own.id == *worker).map_or("", |own| &own.version))
+}
+
+/// Ends attempts in one queue, and reports their outcomes as their worker would.
+async fn settle_on(w: &World, worker: &WorkerId, running: Vec<Delivery>, mut end: impl FnMut(&Delivery) -> Transition) {
+    let (version, mut report) = (hash_of(w, worker).await, OutcomeReport::default());
+    let queue = running[0].lease.task_id.queue().clone();
+    let settlements = Vec::from_iter(running.into_iter().map(|delivery| {
+        let transition = end(&delivery);
+        match transition.failure() {
+            Some(failure) => report.add_failure(&delivery.task, &version, failure),
+            None => report.add_successes(&delivery.task, &version, 1),
+        }
+        Settlement { delivery, transition }
+    }));
+    w.store().settle(settlements).await.unwrap();
+    report.send(&*w.store(), &queue).await.unwrap();
+}
+
+/// Lets the default worker run new tasks in a queue without ready tasks, and ends their attempts alike.
+async fn run_many(w: &World, count: usize, like: impl Fn() -> TaskBuilder, end: Transition) -> Vec<TaskId> {
     let ids = w.enqueue_new(vec![like().build(); count]).await;
-    let running = w.drain(Claim { queue: ids[0].queue().clone(), ..claim_request(128) }).await;
-    let failed = |delivery| Settlement { delivery, transition: Transition::Failed { failure: failure(error) } };
-    w.store().settle(running.into_iter().map(failed).collect()).await.unwrap();
+    let claim = Claim { queue: ids[0].queue().clone(), ..claim_request(128) };
+    settle_on(w, &claim.worker.clone(), w.drain(claim).await, |_| end.clone()).await;
     ids
 }
 
-/// Lets new tasks succeed in a queue without ready tasks.
-async fn succeed(w: &World, count: usize, like: impl Fn() -> TaskBuilder) {
-    for _ in 0..count {
-        w.succeed(&w.running(like()).await).await;
-    }
+async fn fail_many(w: &World, count: usize, like: impl Fn() -> TaskBuilder, error: &str) -> Vec<TaskId> {
+    run_many(w, count, like, Transition::Failed { failure: failure(error) }).await
 }
 
-/// Counts attempts of the task `charge` that took a second each.
+async fn retry_many(w: &World, count: usize, like: impl Fn() -> TaskBuilder, delay: Duration) -> Vec<TaskId> {
+    run_many(w, count, like, Transition::Retry { delay, failure: failure("not yet") }).await
+}
+
+async fn succeed(w: &World, count: usize, like: impl Fn() -> TaskBuilder) {
+    run_many(w, count, like, Transition::Succeeded { result: None }).await;
+}
+
+/// Reports attempts that have left no record, for a version of a task in the default queue.
+async fn report(w: &World, task: &str, version: &str, succeeded: u64, failed: &[(u64, &str)]) {
+    let (version, mut report) = (version_hash(version), OutcomeReport::default());
+    report.add_successes(task, &version, succeeded);
+    for (count, error) in failed {
+        (0..*count).for_each(|_| report.add_failure(task, &version, &failure(error)));
+    }
+    report.send(&*w.store(), &queue("default")).await.unwrap();
+}
+
+/// Counts attempts of the task `charge` that took a second each, for the charts.
 async fn count_attempts(w: &World, in_queue: &str, succeeded: u64, failed: u64) {
     let mut counts = with!(AttemptCounts::default(), succeeded = succeeded, failed = failed);
     (0..succeeded + failed).for_each(|_| counts.durations.record(Duration::from_secs(1)));

@@ -200,7 +200,7 @@ async fn links_work_under_any_prefix() {
     }
     assert_eq!(
         get(&app, "/dtq").await.follow("default").await.press("Resume default", &[]).await.path,
-        "/dtq/queue?name=default"
+        "/dtq/queue?name=default&result=resume"
     );
 }
 

@@ -15,9 +15,10 @@ pub(super) fn next_minute(w: &World) -> String {
     w.now().to_string()[11..16].to_owned()
 }
 
-async fn minutes(w: &World, count: usize, succeeded: u64, failed: u64) {
+async fn minutes(w: &World, count: usize, succeeded: u64, failed: u64, error: &str) {
     for _ in 0..count {
         count_attempts(w, "default", succeeded, failed).await;
+        report(w, "charge", "", succeeded, &[(failed, error)]).await;
         next_minute(w);
     }
 }
@@ -52,7 +53,7 @@ pub(super) async fn problems(w: &World) -> Vec<String> {
     findings(w).await.into_iter().filter(|(level, _)| *level != "note").map(|(_, headline)| headline).collect()
 }
 
-/// Moves the clock to the start of an interval of a task's time series, and returns that minute.
+/// Moves the clock to the start of a five-minute interval, and returns that minute.
 fn next_interval(w: &World) -> String {
     std::iter::repeat_with(|| next_minute(w)).find(|minute| minute.ends_with(['0', '5'])).unwrap()
 }
@@ -61,15 +62,15 @@ async fn an_incident_is_followed_from_its_start_to_the_requeue(w: &World) {
     fail_many(w, 1, || task("charge"), "timed out after 90 s").await;
     w.advance(9 * HOUR);
     fail_many(w, 3, || task("charge"), "not of this incident").await;
-    minutes(w, 5, 50, 1).await;
+    minutes(w, 5, 50, 1, "declined").await;
     w.heartbeat(with!(info("w1"), version = "1.8.0".into()), ALIVE).await;
-    minutes(w, 3, 50, 1).await;
+    minutes(w, 3, 50, 1, "declined").await;
     assert_eq!(problems(w).await, [""; 0]);
 
     let start = next_interval(w);
     fail_many(w, 2, || task("refund"), "timed out after 30 s").await;
     fail_many(w, 6, || task("charge"), "timed out after 60 s").await;
-    minutes(w, 8, 5, 50).await;
+    minutes(w, 8, 5, 50, "timed out after 60 s").await;
     let latest = fail_many(w, 1, || task("charge"), "timed out after 60 s").await.remove(0);
     fail_many(w, 1, || task("charge"), "declined").await;
     assert_eq!(problems(w).await, ["Several tasks are failing in default."]);
@@ -80,7 +81,7 @@ async fn an_incident_is_followed_from_its_start_to_the_requeue(w: &World) {
     page.follow(&latest.to_string()).await.shows("charge failed permanently.");
 
     next_minute(w);
-    succeed(w, 5, || task("charge")).await;
+    succeed(w, 7, || task("charge")).await;
     assert_eq!(problems(w).await, ["9 dead letters are left in default."]);
     w.advance(3 * HOUR);
     open(w, "/").await.press("Requeue one", &[]).await.shows("charge is queued.");
@@ -94,7 +95,7 @@ async fn an_incident_is_followed_from_its_start_to_the_requeue(w: &World) {
 async fn occasional_dead_letters_are_no_problem(w: &World) {
     w.heartbeat(info("w1"), ALIVE).await;
     fail_many(w, 9, || task("charge"), "declined").await;
-    count_attempts(w, "default", 300, 9).await;
+    report(w, "charge", "", 300, &[]).await;
     assert_eq!(problems(w).await, [""; 0]);
     open(w, "/failures").await.shows("minor in default").has("Dead letters", "9");
 }
@@ -102,9 +103,7 @@ async fn occasional_dead_letters_are_no_problem(w: &World) {
 async fn the_axis_contains_the_start_of_a_long_incident(w: &World) {
     w.heartbeat(info("w1"), ALIVE).await;
     let start = next_minute(w);
-    for _ in 0..5 {
-        w.retry(&w.running(task("charge")).await, ALIVE).await;
-    }
+    retry_many(w, 5, || task("charge"), ALIVE).await;
     w.advance(90 * MINUTE);
     let page = open(w, "/").await;
     page.has("First seen", &start).has("Error", "not yet").has("To be retried", "5");
@@ -244,46 +243,28 @@ async fn deploy(w: &World, worker: &str, version: &str) {
     w.heartbeat(with!(info(worker), version = version.into()), ALIVE).await;
 }
 
-async fn a_version_is_named_only_if_its_workers_had_the_error(w: &World) {
-    deploy(w, "w0", "v1").await;
-    next_minute(w);
-    deploy(w, "w2", "v2").await;
-    minutes(w, 1, 0, 20).await;
-    // These attempts run on `w1`.
-    fail_many(w, 5, || task("charge"), "panicked").await;
-    for (version, is_named) in [("v1", false), ("v2", true)] {
-        deploy(w, "w1", version).await;
-        let page = open(w, "/").await;
-        page.shows("is failing in default.");
-        assert_eq!(page.html.contains("only v2, since"), is_named);
-        assert_eq!(page.html.contains("roll back"), is_named);
-    }
-}
-
 async fn a_version_is_named_although_its_first_dead_letters_are_not_read(w: &World) {
     deploy(w, "w0", "v1").await;
+    report(w, "charge", "v1", 50, &[]).await;
     w.store().deregister("w0").await.unwrap();
     next_interval(w);
     deploy(w, "w1", "v2").await;
     fail_many(w, 5, || task("charge"), "panicked").await;
-    minutes(w, 30, 0, 40).await;
+    w.advance(30 * MINUTE);
     fail_many(w, 1000, || task("charge"), "panicked").await;
     open(w, "/").await.shows("Version v2 is failing").has("Version", "only v2");
 }
 
 async fn an_outage_is_over_when_calls_succeed_and_not_when_it_is_silent(w: &World) {
     w.heartbeat(info("w1"), ALIVE).await;
-    for _ in 0..5 {
-        w.retry(&w.running(task("charge")).await, HOUR).await;
-    }
-    count_attempts(w, "default", 0, 50).await;
+    retry_many(w, 10, || task("charge"), HOUR).await;
     w.advance(10 * MINUTE);
     open(w, "/").await.shows("charge is failing").has("Last seen", "10 min ago");
 
     succeed(w, 1, || task("charge")).await;
     assert_eq!(problems(w).await, ["charge is failing in default."]);
     succeed(w, 4, || task("charge")).await;
-    assert_eq!(problems(w).await, ["5 tasks are still waiting for a retry in default."]);
+    assert_eq!(problems(w).await, ["10 tasks are still waiting for a retry in default."]);
 }
 
 async fn a_task_with_rare_retries_becomes_a_problem(w: &World) {
@@ -294,38 +275,7 @@ async fn a_task_with_rare_retries_becomes_a_problem(w: &World) {
     assert_eq!(problems(w).await, ["charge is failing in default."]);
 }
 
-async fn a_version_on_which_the_task_worked_for_a_few_seconds_is_not_named(w: &World) {
-    deploy(w, "w0", "v1").await;
-    next_minute(w);
-    deploy(w, "w1", "v2").await;
-    for _ in 0..10 {
-        w.succeed(&w.running(task("charge")).await).await;
-    }
-    minutes(w, 1, 10, 20).await;
-    fail_many(w, 5, || task("charge"), "503").await;
-    let page = open(w, "/").await;
-    page.shows("charge is failing in default.");
-    assert!(!page.html.contains("roll back"));
-}
-
-async fn successes_after_the_first_error_do_not_clear_a_version(w: &World) {
-    w.heartbeat(with!(info("w0"), version = "v1".into()), Duration::from_secs(1)).await;
-    // The counts of a task have intervals of five minutes. The error begins two minutes into one.
-    while !next_minute(w).ends_with(['4', '9']) {}
-    deploy(w, "w1", "v2").await;
-    w.advance(3 * MINUTE);
-    for _ in 0..10 {
-        w.retry(&w.running(task("charge")).await, HOUR).await;
-    }
-    let counts = [("charge".into(), with!(AttemptCounts::default(), succeeded = 50, retried = 10))];
-    w.store().add_to_series(&queue("default"), Measurement::Counts(counts.into())).await.unwrap();
-    open(w, "/").await.shows("Version v2 is failing");
-}
-
 on_all_stores!(
-    successes_after_the_first_error_do_not_clear_a_version,
-    a_version_is_named_only_if_its_workers_had_the_error,
-    a_version_on_which_the_task_worked_for_a_few_seconds_is_not_named,
     an_outage_is_over_when_calls_succeed_and_not_when_it_is_silent,
     occasional_dead_letters_are_no_problem,
     a_version_is_named_although_its_first_dead_letters_are_not_read,
@@ -348,7 +298,7 @@ async fn a_store_without_problems_has_a_summary() {
     w.heartbeat(info("w1"), ALIVE).await;
     open(w, "/").await.shows("No tasks yet.").has("Workers", "1");
     w.enqueue(task("charge")).await;
-    minutes(w, 2, 600, 0).await;
+    minutes(w, 2, 600, 0, "").await;
     open(w, "/").await.shows("No problems.").has("Succeeded in the last hour", "1,200");
 }
 

@@ -20,18 +20,15 @@ async fn deliver(w: &World, like: fn(&str) -> TaskBuilder, dead: usize, pause: D
     w.enqueue_new(hosts.iter().map(|host| like(host).payload(format!("{host:?}").into_bytes()).build()).collect())
         .await;
     let running = w.drain(claim_request(128)).await;
-    let settlements = Vec::from_iter(running.into_iter().map(|delivery| {
+    settle_on(w, &claim_request(0).worker, running, |delivery| {
         let host: String = serde_json::from_slice(&delivery.payload).unwrap();
-        let transition = if hosts[..dead].contains(&host) {
+        if hosts[..dead].contains(&host) {
             Transition::Retry { delay: MINUTE / 2, failure: failure(&format!("cannot connect to {host}")) }
         } else {
             Transition::Succeeded { result: None }
-        };
-        Settlement { delivery, transition }
-    }));
-    let failed = settlements.iter().filter(|settlement| settlement.transition.failure().is_some()).count() as u64;
-    count_attempts(w, "default", settlements.len() as u64 - failed, failed).await;
-    w.store().settle(settlements).await.unwrap();
+        }
+    })
+    .await;
     w.advance(pause);
 }
 
@@ -88,11 +85,11 @@ async fn failing_groups_stay_a_note_after_the_successes_have_expired(w: &World) 
     w.heartbeat(info("w1"), ALIVE).await;
     let fail_in = async |hosts: std::ops::Range<usize>| {
         for host in hosts {
-            w.retry(&w.running(grouped(&format!("host-{host}"))).await, 9 * HOUR).await;
+            retry_many(w, 1, || grouped(&format!("host-{host}")), 9 * HOUR).await;
         }
     };
     fail_in(0..6).await;
-    count_attempts(w, "default", 34, 6).await;
+    report(w, "charge", "", 34, &[]).await;
     w.advance(2 * HOUR);
     assert_calm(w).await;
     fail_in(6..HOSTS).await;
@@ -117,11 +114,11 @@ async fn many_open_circuit_breakers_are_a_problem_at_once(w: &World) {
     let open_breakers = async |hosts: std::ops::Range<usize>| {
         for host in hosts {
             let failure = Failure::new(ErrorKind::RateLimited, "cannot connect");
-            let running = w.running(grouped(&format!("host-{host}"))).await;
-            w.settle(&running, Transition::RateLimited { delay: 15 * MINUTE, failure }).await;
+            let end = Transition::RateLimited { delay: 15 * MINUTE, failure };
+            run_many(w, 1, || grouped(&format!("host-{host}")), end).await;
         }
     };
-    deliver(w, grouped, 0, Duration::from_secs(1)).await;
+    deliver(w, grouped, 0, MINUTE).await;
     open_breakers(0..6).await;
     assert_calm(w).await;
     open_breakers(6..HOSTS).await;
@@ -152,8 +149,8 @@ async fn the_remedy_pauses_only_the_failing_groups(w: &World) {
 
 async fn the_backlog_of_a_failing_group_is_no_problem(w: &World) {
     w.heartbeat(with!(info("w1"), running = 1), ALIVE).await;
-    w.retry(&w.running(grouped("acme")).await, HOUR).await;
-    w.succeed(&w.running(grouped("globex")).await).await;
+    retry_many(w, 1, || grouped("acme"), HOUR).await;
+    succeed(w, 1, || grouped("globex")).await;
     for (group, expected) in [("acme", &[][..]), ("globex", &["default is falling behind."])] {
         for _ in 0..7 {
             next_minute(w);
@@ -165,16 +162,14 @@ async fn the_backlog_of_a_failing_group_is_no_problem(w: &World) {
 }
 
 async fn end_sagas(w: &World, count: usize, kind: ErrorKind, message: &str) {
-    w.enqueue_many(count, || task("charge").workflow()).await;
-    let failed =
-        |delivery| Settlement { delivery, transition: Transition::Failed { failure: Failure::new(kind, message) } };
-    let running = w.drain(claim_request(128)).await;
-    w.store().settle(running.into_iter().map(failed).collect()).await.unwrap();
+    let end = Transition::Failed { failure: Failure::new(kind, message) };
+    run_many(w, count, || task("charge").workflow(), end).await;
     count_attempts(w, "default", 0, count as u64).await;
 }
 
 async fn undone_sagas_are_no_problem_and_hide_none_that_owes_a_refund(w: &World) {
     w.heartbeat(info("w1"), ALIVE).await;
+    report(w, "charge", "", 1000, &[]).await;
     end_sagas(w, 105, ErrorKind::Undone, "sold out").await;
     assert_calm(w).await;
     assert_eq!(findings(w).await, [("note", "105 sagas have been undone in default.".to_owned())]);
@@ -200,18 +195,17 @@ async fn undone_sagas_are_no_problem_and_hide_none_that_owes_a_refund(w: &World)
 async fn a_few_failures_with_little_traffic_are_no_outage(w: &World) {
     w.heartbeat(info("w1"), ALIVE).await;
     fail_many(w, 6, || task("charge"), "declined").await;
-    count_attempts(w, "default", 20, 6).await;
+    report(w, "charge", "", 20, &[]).await;
     assert_calm(w).await;
 }
 
 async fn an_outage_ends_although_its_error_stays_occasional(w: &World) {
     w.heartbeat(info("w1"), ALIVE).await;
     fail_many(w, 20, || task("charge"), "declined").await;
-    count_attempts(w, "default", 0, 20).await;
     for _ in 0..3 {
         w.advance(5 * MINUTE);
         fail_many(w, 1, || task("charge"), "declined").await;
-        count_attempts(w, "default", 50, 1).await;
+        report(w, "charge", "", 50, &[]).await;
     }
     assert_eq!(problems(w).await, ["23 dead letters are left in default."]);
 }

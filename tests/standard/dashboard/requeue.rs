@@ -16,10 +16,9 @@ async fn a_row_of_failures_requeues_only_what_it_showed(w: &World) {
     w.advance(MINUTE);
     fail_many(w, 4, || task("charge"), "order 19: timed out").await;
     let future = w.now().plus(HOUR).as_millis().to_string();
-    page.shows("A requeue discards those that a later call");
     page.press("Requeue 3", &[("as_of", &future)]).await.shows("the store's current time");
     assert_eq!(page.press("Requeue 3", &[]).await.headline(), "3 requeued.");
-    assert_eq!(page.press("Requeue 3", &[]).await.headline(), "0 requeued.");
+    assert_eq!(page.press("Requeue 3", &[]).await.headline(), "No task would be requeued.");
     assert_eq!(page.press("Discard 2", &[]).await.headline(), "2 discarded.");
     assert_eq!((w.stats().await.queued, w.stats().await.dead_letters), (3, 5));
 }

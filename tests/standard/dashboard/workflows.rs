@@ -52,7 +52,8 @@ async fn the_page_shows_steps_timers_and_signals(w: &World) {
     step.shows("sample_charge succeeded").follow("sample_order").await.has("Waits for", "signal approved");
 
     assert_eq!(page.press("Send", &[("value", "ann")]).await.shows("not valid JSON").status, 422);
-    page.press("Send", &[("value", "17")]).await.shows("unread 17");
+    assert_eq!(page.press("Send", &[("value", "17")]).await.shows("does not have the type").status, 422);
+    order.signal(Signal::new("approved"), 17).await.unwrap();
     page.press("Send", &[("value", "\"ann-from-sales\"")]).await.shows("unread \"ann-from-sales\"");
     run_until(w, order.id(), "succeeded").await;
     open(w, &path(order.id()))
@@ -208,11 +209,11 @@ async fn failed_steps_that_their_workflows_handle_need_no_attention_until_all_fa
         }
         worker.stop().await;
     };
-    pay(100..106).await;
-    let note = "6 failed steps have been handled in default.";
+    pay(100..105).await;
+    let note = "5 failed steps have been handled in default.";
     assert_eq!(findings(w).await, [("note", note.to_owned())]);
-    open(w, "/failures").await.shows("handled in default").has("Failed", "6");
-    pay(106..112).await;
+    open(w, "/failures").await.shows("handled in default").has("Failed", "5");
+    pay(105..112).await;
     assert_eq!(problems(w).await, ["sample_charge is failing in default."]);
 }
 
@@ -227,13 +228,40 @@ async fn the_version_that_only_ended_a_workflow_is_not_named_for_its_failed_step
     }
     tokio::join!(broken.stop(), healthy.stop());
     let page = open(w, "/failures").await;
-    // The version is a suspect if the other worker has registered first.
-    let version = if page.html.contains("only broken") { "only broken" } else { "broken" };
-    page.has("Task", "dashboard_bill").has("Version", version);
+    page.has("Task", "dashboard_bill").has("Version", "broken");
     assert!(!page.html.contains("healthy"), "{}", text(&page.html));
 }
 
+#[dtq::task(inline, backoff = fixed("0s"))]
+async fn dashboard_flaky(ctx: &Context) -> Result<(), TaskError> {
+    if ctx.attempt() == 1 { Err("not yet".into()) } else { Ok(()) }
+}
+
+#[dtq::task]
+async fn dashboard_patient(flow: &Flow) -> Result<(), TaskError> {
+    Ok(flow.run(dashboard_flaky::enqueue()).await?)
+}
+
+async fn an_inline_step_shows_its_outcome_after_a_retry(w: &World) {
+    let id = dashboard_patient::enqueue().on(&w.client()).await.unwrap().id().clone();
+    run_until(w, &id, "succeeded").await;
+    let page = open(w, &path(&id)).await;
+    assert!(!page.shows("not yet").html.contains("retrying"), "{:?}", rows(&page));
+}
+
+async fn the_time_as_a_dead_letter_counts_for_no_step(w: &World) {
+    let id = started_order(w, 100).await.id().clone();
+    w.advance(9 * HOUR);
+    open(w, &path(&id)).await.press("Requeue", &[]).await;
+    w.advance(MINUTE);
+    run_until(w, &id, "dead_lettered").await;
+    let rows = rows(&open(w, &path(&id)).await);
+    assert!(rows.iter().any(|row| row.contains("requeue")) && !rows.concat().contains("9 h"), "{rows:?}");
+}
+
 on_all_stores! {
+    an_inline_step_shows_its_outcome_after_a_retry,
+    the_time_as_a_dead_letter_counts_for_no_step,
     failed_steps_that_their_workflows_handle_need_no_attention_until_all_fail,
     the_version_that_only_ended_a_workflow_is_not_named_for_its_failed_step,
     the_page_shows_steps_timers_and_signals,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq_tests::{Program, ProgramFixture, World, eventually, http, on_all_stores, promptly, run, temp_dir};
+use dtq_tests::{Program, ProgramFixture, World, eventually, http, on_all_stores, promptly, run, task, temp_dir};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -78,7 +78,46 @@ async fn all_servers_share_a_session_until_it_ends(w: &World) {
     assert_eq!(status(first, "/workers", &other_browser).await, 200);
 }
 
-on_all_stores!(all_servers_share_a_session_until_it_ends);
+async fn a_stream_and_a_form_end_with_their_session(w: &World) {
+    let (secret, keys) = create_key(&["ann", "--role", "operate"]);
+    let id = w.enqueue(task("a")).await;
+    let arguments = ["--url", &ProgramFixture::new(w).url, "--listen", "127.0.0.1:0", "serve"];
+    let server = Program::start(Program::command(&arguments).env("DTQ_KEYS", keys));
+    let address = server.http_address().await;
+    let cookie = cookie_of(&http::send(&address, "POST /login", &[], &format!("key={secret}")).await);
+    let mut stream = http::begin(&address, &format!("GET /watch?id={id}"), &[&cookie], "").await;
+    http::read_until(&mut stream, "queued").await;
+
+    http::send(&address, "POST /logout", &[&cookie], "").await;
+    http::read_until(&mut stream, "\r\n0\r\n\r\n").await;
+    let form = http::send(&address, "POST /act", &[&cookie], "action=pause&queue=default&reason=x").await;
+    let login = form.head.split("location: ").nth(1).unwrap().lines().next().unwrap();
+    assert!(http::get(&address, &format!("/{login}"), &[]).await.text.contains("othing was changed"));
+}
+
+async fn a_key_for_a_group_opens_no_page(w: &World) {
+    let (secret, keys) = create_key(&["shop", "--role", "submit", "--group", "shop"]);
+    let id = w.enqueue(task("a").group("rival")).await;
+    let arguments = ["--url", &ProgramFixture::new(w).url, "--listen", "127.0.0.1:0", "serve"];
+    let server = Program::start(Program::command(&arguments).env("DTQ_KEYS", keys));
+    let address = server.http_address().await;
+    let login = http::send(&address, "POST /login", &[], &format!("key={secret}")).await;
+    assert!(login.status == 403 && !login.head.contains("set-cookie"), "{login:?}");
+
+    let key = format!("Authorization: Bearer {secret}");
+    let of_task = ["task", "watch", "download"].map(|page| format!("GET /{page}?id={id}"));
+    let others = ["GET /overview", "GET /tasks", "GET /search?q=rival", "GET /confirm?action=cancel", "POST /bulk"];
+    for request in of_task.iter().map(String::as_str).chain(others) {
+        let response = http::send(&address, request, &[&key], "").await;
+        assert!(response.status == 403 && !response.text.contains("rival"), "{request}: {response:?}");
+    }
+}
+
+on_all_stores!(
+    all_servers_share_a_session_until_it_ends,
+    a_stream_and_a_form_end_with_their_session,
+    a_key_for_a_group_opens_no_page,
+);
 
 #[tokio::test]
 async fn a_session_works_on_a_full_store_expires_and_needs_the_store() {

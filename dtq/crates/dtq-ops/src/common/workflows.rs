@@ -1,9 +1,12 @@
 //! How the front ends describe workflows.
 
 use std::collections::HashMap;
+use std::ops::Range;
+use std::time::Duration;
 
-use dtq_core::types::{LogLine, Record, TaskId};
+use dtq_core::types::{LogLine, Record, TaskId, Timestamp};
 use dtq_runtime::client::Client;
+use dtq_runtime::workflow::HistoryEventKind;
 use dtq_runtime::workflow::{HistoryEvent, HistoryEventState};
 use futures_util::future::join_all;
 
@@ -75,5 +78,25 @@ pub(crate) fn line_text(line: &LogLine) -> String {
         Some(step) if line.is_first && line.text.is_empty() => format!("{}: (no result)", step.task),
         Some(step) => format!("{}: {}", step.task, line.text),
         None => line.text.clone(),
+    }
+}
+
+/// The times from each end of a workflow until its requeue. They count for none of its steps and waits.
+pub(crate) struct FinishedTimes(Vec<Range<Timestamp>>);
+
+impl FinishedTimes {
+    pub(crate) fn of(workflow: &Record, events: &[HistoryEvent]) -> Self {
+        let requeues = events.iter().filter(|event| event.kind == HistoryEventKind::Requeue);
+        let until = |requeued_at| {
+            let ends = workflow.attempts.iter().map(|attempt| attempt.ended_at);
+            Some(ends.filter(|end| *end <= requeued_at).max()?..requeued_at)
+        };
+        Self(requeues.filter_map(|requeue| until(requeue.started_at)).collect())
+    }
+
+    /// Returns for how long the workflow was unfinished between two instants.
+    pub(crate) fn active_time(&self, start: Timestamp, end: Timestamp) -> Duration {
+        let finished = self.0.iter().map(|time| time.end.min(end).since(time.start.max(start))).sum();
+        end.since(start).saturating_sub(finished)
     }
 }

@@ -21,6 +21,9 @@ pub(super) const SESSION_COOKIE: &str = "dtq_session";
 /// How long a session lasts.
 pub(super) const LIFETIME: Duration = Duration::from_secs(12 * 3600);
 
+/// How often an open stream checks its session.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
 impl Site {
     /// Starts a session for a key, and returns the value of its cookie.
     pub(super) async fn start_session(&self, key: &Key) -> Result<String, StoreError> {
@@ -38,6 +41,14 @@ impl Site {
         }
         protect_connection(request);
         Ok(Some(key.access.clone()))
+    }
+
+    /// Waits until the session of a request has ended, or cannot be checked. Without a session, it waits forever.
+    pub(super) async fn session_end(&self, headers: &HeaderMap) {
+        let Some((_, session)) = self.presented_session(headers) else { return std::future::pending().await };
+        while self.client.store().has_session(&session).await.unwrap_or(false) {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
     }
 
     /// Ends the session of a request, if it has one.

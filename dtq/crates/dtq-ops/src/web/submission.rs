@@ -18,6 +18,15 @@ use serde_json::Value;
 use crate::common::overview::read_each;
 use crate::views::EnqueuedView;
 
+/// The start of an idempotency key that is made from a token.
+const TOKEN_PREFIX: &str = "http-token:";
+
+/// Returns a key without the namespace of its submitter, or `None` if it was only made from a token.
+pub(super) fn own_key(key: &str) -> Option<&str> {
+    let key = key.strip_prefix(RESERVED_KEY_PREFIX).and_then(|rest| rest.split_once(':')).map_or(key, |(_, key)| key);
+    (!key.starts_with(TOKEN_PREFIX)).then_some(key)
+}
+
 /// How long a token is remembered after the end of its task.
 const TOKEN_RETENTION: Duration = Duration::from_secs(300);
 
@@ -81,7 +90,7 @@ impl Submission {
         client.complete_metadata(std::slice::from_mut(&mut task));
         let uses_token = task.idempotency.is_none();
         if uses_token {
-            task = task.idempotent(Idempotency::new(format!("http-token:{token}")).keep(TOKEN_RETENTION));
+            task = task.idempotent(Idempotency::new(format!("{TOKEN_PREFIX}{token}")).keep(TOKEN_RETENTION));
         }
         client.limits().check(&task)?;
         if let Some(namespace) = namespace {

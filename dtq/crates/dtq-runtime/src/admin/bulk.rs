@@ -565,11 +565,19 @@ pub struct Preview {
     pub after_on_failure: u64,
     /// The matching tasks that it would leave out.
     pub skipped: BulkReport,
+    /// True if the count has stopped at its limit, so that more tasks may match.
+    pub is_partial: bool,
 }
 
 impl BulkAction {
     /// Reads the tasks to which the action would apply.
     pub async fn preview(&self) -> Result<Preview, StoreError> {
+        self.preview_within(u64::MAX, Duration::MAX).await
+    }
+
+    /// Like [`Self::preview`], but stops once it has found more than `max_tasks`, or `time_limit` has passed.
+    pub async fn preview_within(&self, max_tasks: u64, time_limit: Duration) -> Result<Preview, StoreError> {
+        let started = Instant::now();
         let mut counts = BTreeMap::new();
         let mut after_on_failure = 0;
         let mut scan = self.scan().await?;
@@ -590,8 +598,11 @@ impl BulkAction {
                 *counts.entry(task.id.queue().clone()).or_default() += 1;
                 after_on_failure += u64::from(self.follows_on_failure(&task));
             }
+            if counts.values().sum::<u64>() > max_tasks || started.elapsed() >= time_limit {
+                break;
+            }
         }
-        Ok(Preview { counts, after_on_failure, skipped })
+        Ok(Preview { counts, after_on_failure, skipped, is_partial: scan.cursor().is_some() })
     }
 
     /// Returns the selection, with the statuses that the action implies.

@@ -296,6 +296,7 @@ fn show_history(
     limit: usize,
     now: Timestamp,
 ) -> CliResult {
+    let pauses = crate::common::workflows::FinishedTimes::of(record, events);
     let earlier = events.len().saturating_sub(limit);
     if earlier == events.len() {
         return Ok(());
@@ -321,7 +322,7 @@ fn show_history(
         };
         let (started, duration) = match event.state {
             HistoryEventState::Pending => Default::default(),
-            _ => (absolute(event.started_at), span(end.since(event.started_at))),
+            _ => (absolute(event.started_at), span(pauses.active_time(event.started_at, end))),
         };
         table.row([
             number.into(),

@@ -1,6 +1,6 @@
 //! Applies the forms for a queue, for a schedule, and for tasks with their ids.
 
-use axum::response::{IntoResponse, Redirect, Response};
+use axum::response::Response;
 use dtq_core::internal::times::{TimeBound, duration};
 use dtq_core::schedule::Recurrence;
 use dtq_core::store::{RequeueFrom, RequeueMode, TaskAction};
@@ -11,8 +11,8 @@ use dtq_runtime::client::{NewSchedule, ScheduleError};
 
 use super::bulk::{Progress, is_forced};
 use super::fields::{Fields, task_link};
-use super::groups;
 use super::visit::Visit;
+use super::{groups, results};
 use crate::common::groups::set_limits;
 use crate::common::signals;
 use crate::web::errors::HttpError;
@@ -27,10 +27,19 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
     let schedules = client.schedules().reason(reason);
     let schedule = || fields.required::<ScheduleId>("schedule");
     let mut back = fields.back();
+    let mut result = fields.text("action");
+    let mut unless = |has_changed: bool, otherwise| {
+        if !has_changed {
+            result = otherwise;
+        }
+    };
     match fields.text("action") {
-        "pause" => _ = queue()?.pause(reason).await?,
-        "resume" => _ = queue()?.resume(reason).await?,
-        "limits" => queue()?.set_limits(changed_limits(fields)?, reason).await?,
+        "pause" => unless(queue()?.pause(reason).await?, "was-paused"),
+        "resume" => unless(queue()?.resume(reason).await?, "was-running"),
+        "limits" => match changed_limits(fields)? {
+            changes if changes.is_empty() => unless(false, "same-limits"),
+            changes => queue()?.set_limits(changes, reason).await?,
+        },
         "pause-task" => {
             queue()?.set_limits(LimitChanges::new().task_concurrency(fields.text("task"), 0), reason).await?;
         }
@@ -38,11 +47,13 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
             queue()?.set_limits(LimitChanges::new().task_concurrency_as_declared(fields.text("task")), reason).await?;
         }
         "pause-group" => {
+            let mut has_changed = false;
             for group in groups {
-                queue()?.group(group).pause(reason).await?;
+                has_changed |= queue()?.group(group).pause(reason).await?;
             }
+            unless(has_changed, "was-paused");
         }
-        "resume-group" => _ = queue()?.group(group).resume(reason).await?,
+        "resume-group" => unless(queue()?.group(group).resume(reason).await?, "was-running"),
         "limit-group" => {
             let mut changes = changed_limits(fields)?;
             if let Some(task) = fields.optional::<String>("task")? {
@@ -60,10 +71,21 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
         "run-schedule" => back = task_link(schedules.run_now(&schedule()?).await?.id()),
         "backfill-schedule" => {
             let (from, to) = (fields.required::<TimeBound>("from")?, fields.required::<TimeBound>("to")?);
-            back = schedules.backfill(&schedule()?, from, to).await?.first().map_or(back, task_link);
+            let runs = schedules.backfill(&schedule()?, from, to).await?;
+            unless(!runs.is_empty(), "no-runs");
+            back = runs.first().map_or(back, task_link);
         }
-        "pause-schedule" => schedules.pause(&schedule()?).await?,
-        "resume-schedule" => schedules.resume(&schedule()?).await?,
+        action @ ("pause-schedule" | "resume-schedule") => {
+            let id = schedule()?;
+            let was_paused = schedules.get(&id).await?.is_some_and(|info| info.schedule.paused);
+            if action == "pause-schedule" {
+                unless(!was_paused, "was-paused");
+                schedules.pause(&id).await?;
+            } else {
+                unless(was_paused, "was-running");
+                schedules.resume(&id).await?;
+            }
+        }
         "change-schedule" => schedules.change(changed_schedule(&visit, schedule()?).await?).await?,
         "requeue-changed" => return requeue_changed(&visit).await,
         "signal" => send_signal(&visit).await?,
@@ -79,7 +101,7 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
             return on_tasks(&visit, action, action.by_id()).await;
         }
     }
-    Ok(Redirect::to(&back).into_response())
+    Ok(results::redirect(&back, result))
 }
 
 /// Applies an action to the tasks in the fields `id`. `request` is the action with its options.
@@ -103,7 +125,9 @@ fn respond(
     match outcomes.as_slice() {
         [] => Err(HttpError::invalid("select at least one task")),
         [outcome] if !matches!(outcome, ActionOutcome::NeedsForce(_)) => {
-            check_applied(action, outcome).map(|()| Redirect::to(&visit.here).into_response())
+            check_applied(action, outcome)?;
+            let result = if *outcome == ActionOutcome::Requested { "cancel-requested" } else { action.name() };
+            Ok(results::redirect(&visit.here, result))
         }
         _ => {
             let mut report = BulkReport::default();

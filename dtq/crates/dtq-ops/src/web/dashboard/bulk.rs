@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::response::{IntoResponse, Response};
 use dtq_core::types::Timestamp;
 use dtq_runtime::admin::bulk::{Action, BulkAction, skipped_by_reason};
-use dtq_runtime::admin::{ActionOutcome, BulkReport};
+use dtq_runtime::admin::{ActionOutcome, BulkReport, TaskFilter};
 use maud::html;
 
 use super::fields::{parse, parse_filter};
@@ -26,25 +26,32 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
     let fields = &visit.fields;
     // Only a form for many tasks asks the visitor to type a word. Other forms have neither field, so both are empty.
     if fields.text("confirm") != fields.text("word") {
-        return Err(HttpError::invalid(format!("type “{}” to confirm; nothing was changed", fields.text("word"))));
+        return Err(HttpError::invalid(format!("type “{}” to confirm", fields.text("word"))));
     }
     let action = fields.action(&visit.client())?;
-    let filter = parse_filter(fields.text("filter"))?;
-    let is_selected = |queue| filter.queue.is_empty() || filter.queue.contains(queue);
-    if let Some((queue, _)) = visit.overview().unreadable.iter().find(|(queue, _)| is_selected(queue)) {
-        return Err(HttpError::conflict(format!("{queue} cannot be read; nothing was changed")));
-    }
     let mut progress = Progress::so_far(&visit, action)?;
-
-    let as_of = visit.site.as_of(Some(Timestamp::from_millis(fields.required("as_of")?))).await?;
-    let tasks = visit.client().tasks_matching(filter).with_force(is_forced(&visit));
-    let bulk = BulkAction::begin(tasks, action, Some(as_of)).await?;
+    let (bulk, _) = begin(&visit, parse_filter(fields.text("filter"))?, action).await?;
     let (report, next) = bulk.run_part(fields.text("reason"), fields.get("after"), TIME_LIMIT).await?;
     progress.add(&report);
     Ok(match next {
         Some(next) => progress.continues(&visit, &next),
         None => progress.finished(&visit, "bulk"),
     })
+}
+
+/// Returns an action on the tasks that matched a filter at the time in the field `as_of`, and that time.
+pub(super) async fn begin(
+    visit: &Visit,
+    filter: TaskFilter,
+    action: Action,
+) -> Result<(BulkAction, Timestamp), HttpError> {
+    let is_selected = |queue| filter.queue.is_empty() || filter.queue.contains(queue);
+    if let Some((queue, _)) = visit.overview().unreadable.iter().find(|(queue, _)| is_selected(queue)) {
+        return Err(HttpError::conflict(format!("{queue} cannot be read; nothing was changed")));
+    }
+    let as_of = visit.site.as_of(Some(Timestamp::from_millis(visit.fields.required("as_of")?))).await?;
+    let tasks = visit.client().tasks_matching(filter).with_force(is_forced(visit));
+    Ok((BulkAction::begin(tasks, action, Some(as_of)).await?, as_of))
 }
 
 /// Returns true if the visitor has seen why a requeue was refused, and has sent it again with force.

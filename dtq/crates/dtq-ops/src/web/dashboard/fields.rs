@@ -68,15 +68,23 @@ impl Fields {
         Ok(overrides)
     }
 
-    /// Returns the page to show after a form. It is always a page of the dashboard.
+    /// Returns the page to show after a form.
     pub(super) fn back(&self) -> String {
-        let (page, query) = self.text("back").split_once('?').unwrap_or((self.text("back"), ""));
-        if !page.is_empty() && page.bytes().all(|byte| byte.is_ascii_lowercase()) {
-            link(page, Self::read(query.as_bytes()).iter())
-        } else {
-            "overview".into()
-        }
+        let (page, fields) = split_link(self.text("back"));
+        link(page, fields.iter())
     }
+
+    /// Returns the other fields.
+    pub(super) fn without(&self, name: &str) -> Self {
+        Self(self.0.iter().filter(|(key, _)| key != name).cloned().collect())
+    }
+}
+
+/// Returns the name and the fields of the page in a link. It is always a page of the dashboard.
+pub(super) fn split_link(text: &str) -> (&str, Fields) {
+    let (page, query) = text.split_once('?').unwrap_or((text, ""));
+    let is_page = !page.is_empty() && page.bytes().all(|byte| byte.is_ascii_lowercase());
+    if is_page { (page, Fields::read(query.as_bytes())) } else { ("overview", Fields::read(&[])) }
 }
 
 pub(super) fn parse<T: FromStr<Err: Display>>(name: &str, text: &str) -> Result<T, HttpError> {

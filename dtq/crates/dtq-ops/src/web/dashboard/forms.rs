@@ -1,16 +1,79 @@
 //! The buttons of actions. Only visitors with the `operate` role see them.
 
 use dtq_core::types::QueueName;
+use dtq_runtime::admin::bulk::Action;
 use maud::{Markup, html};
 
+use super::fields::{Fields, link};
 use super::groups::GroupButtons;
+use super::parts::prose;
 use super::visit::Visit;
 use crate::common::overview::QueueState;
 use crate::diagnostics::failures::{CommonError, ErrorState, PauseScope, Selection};
-use crate::text::phrases::{count, number, time_of_day};
+use crate::text::phrases::{count, number};
 
-/// An action on more tasks asks for the name of the queue.
-const CONFIRMATION_THRESHOLD: u64 = 1000;
+/// The hidden fields that tell apart the forms with one action on a page.
+const SUBJECTS: [&str; 5] = ["queue", "groups", "task", "schedule", "id"];
+
+/// An input of a form.
+#[derive(Default)]
+pub(super) struct Field {
+    /// A field without a label is hidden.
+    label: String,
+    name: String,
+    value: String,
+    placeholder: Option<&'static str>,
+    is_required: bool,
+    rows: Option<u8>,
+    suggestions: Vec<String>,
+}
+
+impl Field {
+    pub(super) fn new(label: impl Into<String>, name: &str) -> Self {
+        Self { label: label.into(), name: name.to_owned(), ..Self::default() }
+    }
+
+    pub(super) fn value(self, value: impl ToString) -> Self {
+        Self { value: value.to_string(), ..self }
+    }
+
+    pub(super) fn placeholder(self, text: &'static str) -> Self {
+        Self { placeholder: Some(text), ..self }
+    }
+
+    pub(super) fn required(self) -> Self {
+        Self { is_required: true, ..self }
+    }
+
+    pub(super) fn rows(self, rows: u8) -> Self {
+        Self { rows: Some(rows), ..self }
+    }
+
+    pub(super) fn suggesting(self, suggestions: Vec<String>) -> Self {
+        Self { suggestions, ..self }
+    }
+
+    /// Returns the input, with the value that the visitor has submitted if there is one.
+    pub(super) fn render(&self, submitted: Option<&Fields>) -> Markup {
+        let Self { label, name, placeholder, is_required, rows, suggestions, .. } = self;
+        let value = submitted.and_then(|fields| fields.get(name)).unwrap_or(&self.value);
+        let list = (!suggestions.is_empty()).then(|| format!("{name}-suggestions"));
+        html! {
+            @if label.is_empty() {
+                input type="hidden" name=(name) value=(value);
+            } @else if let Some(rows) = rows {
+                label { (label) textarea name=(name) rows=(rows) placeholder=[placeholder] autocapitalize="off" { (value) } }
+            } @else {
+                label {
+                    (label)
+                    input name=(name) value=(value) placeholder=[placeholder] required[*is_required] list=[&list]
+                        autocomplete="off" autocapitalize="off";
+                }
+            }
+            @if let Some(list) = &list { datalist id=(list) { @for text in suggestions { option value=(text) {} } } }
+        }
+    }
+}
 
 /// A form for `actions.rs` or `bulk.rs`.
 pub(super) struct Form<'a> {
@@ -20,36 +83,31 @@ pub(super) struct Form<'a> {
     /// The class of the button that opens the form.
     class: &'static str,
     /// The page to show after the action.
-    back: &'a str,
-    inputs: Vec<Markup>,
+    back: String,
+    fields: Vec<Field>,
 }
 
 impl<'a> Form<'a> {
     pub(super) fn new(visit: &'a Visit) -> Self {
-        Self { visit, path: "act", id: None, class: "button", back: &visit.here, inputs: Vec::new() }
+        Self { visit, path: "act", id: None, class: "button", back: visit.here.clone(), fields: Vec::new() }
     }
 
-    /// Begins a form for the tasks that match a filter at the time of the page. `tasks` is their number at most. For
-    /// many tasks, the visitor must type `word`.
-    pub(super) fn bulk(visit: &'a Visit, filter: &str, tasks: u64, word: &str) -> Self {
-        let form = Self { path: "bulk", ..Self::new(visit) };
-        let form = form.hidden("filter", filter).hidden("as_of", visit.now().as_millis());
-        let confirm =
-            html! { label { "Type “" (word) "” to confirm" input name="confirm" required autocomplete="off"; } };
-        if tasks > CONFIRMATION_THRESHOLD { form.hidden("word", word).with(confirm) } else { form }
+    /// Begins the form that confirms a bulk action. It leads back to the page on which that has begun.
+    pub(super) fn bulk(visit: &'a Visit) -> Self {
+        Self { path: "bulk", back: visit.fields.back(), ..Self::new(visit) }
     }
 
-    pub(super) fn with(mut self, input: Markup) -> Self {
-        self.inputs.push(input);
+    pub(super) fn with(mut self, field: Field) -> Self {
+        self.fields.push(field);
         self
     }
 
     pub(super) fn hidden(self, name: &str, value: impl ToString) -> Self {
-        self.with(html! { input type="hidden" name=(name) value=(value.to_string()); })
+        self.with(Field::new("", name).value(value))
     }
 
     pub(super) fn input(self, label: &str, name: &str, value: &str) -> Self {
-        self.with(html! { label { (label) input name=(name) value=(value); } })
+        self.with(Field::new(label, name).value(value))
     }
 
     pub(super) fn class(self, class: &'static str) -> Self {
@@ -61,12 +119,32 @@ impl<'a> Form<'a> {
         Self { id: Some(id), ..self }
     }
 
-    pub(super) fn leading_to(self, back: &'a str) -> Self {
-        Self { back, ..self }
+    pub(super) fn leading_to(self, back: &str) -> Self {
+        Self { back: back.to_owned(), ..self }
     }
 
-    fn inputs(&self) -> Markup {
-        html! { input type="hidden" name="back" value=(self.back); @for input in &self.inputs { (input) } }
+    fn with_reason(self) -> Self {
+        self.with(Field::new("Reason (required)", "reason").required())
+    }
+
+    /// Returns the content of the form, and whether the visitor has just submitted it without success. It then has
+    /// the submitted values, and the reason.
+    fn content(&self, actions: &[(&str, &str)]) -> (Markup, bool) {
+        let refusal = self.visit.refusal.as_deref().filter(|refusal| {
+            let mut subjects = self.fields.iter().filter(|own| own.label.is_empty() && SUBJECTS.contains(&&*own.name));
+            actions.iter().any(|(action, _)| *action == refusal.fields.text("action"))
+                && subjects.all(|own| refusal.fields.get(&own.name) == Some(&own.value))
+        });
+        let content = html! {
+            @if let Some(refusal) = refusal { p.bad role="alert" { (prose(refusal.show())) } }
+            input type="hidden" name="page" value=(self.visit.here);
+            input type="hidden" name="back" value=(self.back);
+            @for field in &self.fields { (field.render(refusal.map(|refusal| &refusal.fields))) }
+            @for (index, (action, label)) in actions.iter().enumerate() {
+                button.primary[index == 0] name="action" value=(action) { (label) }
+            }
+        };
+        (content, refusal.is_some())
     }
 
     /// Returns a button that applies an action at once.
@@ -74,35 +152,42 @@ impl<'a> Form<'a> {
         html! {
             @if self.visit.is_operator() {
                 form method="post" action=(self.path) {
-                    (self.inputs())
+                    (self.content(&[]).0)
                     button name="action" value=(action) { (label) }
                 }
             }
         }
     }
 
+    /// Returns a form that is always open, and asks for a reason.
+    pub(super) fn confirmation(self, action: &str, label: &str) -> Markup {
+        html! { form.confirm method="post" action=(self.path) { (self.with_reason().content(&[(action, label)]).0) } }
+    }
+
     /// Returns a button that first shows the effect and asks for a reason. `actions` are names with their labels.
     pub(super) fn ask(self, label: &str, effect: &str, actions: &[(&str, &str)]) -> Markup {
-        self.with(html! { label { "Reason (required)" input name="reason" required; } }).dialog(label, effect, actions)
+        self.with_reason().dialog(label, effect, actions)
     }
 
     /// Returns a button that opens the form.
     pub(super) fn dialog(self, label: &str, effect: &str, actions: &[(&str, &str)]) -> Markup {
+        let (content, is_refused) = self.content(actions);
         html! {
             @if self.visit.is_operator() {
-                details.ask name="ask" {
+                details.ask name="ask" open[is_refused] {
                     summary class=(self.class) { (label) }
-                    form id=[self.id] method="post" action=(self.path) {
-                        p { (effect) }
-                        (self.inputs())
-                        @for (index, (action, label)) in actions.iter().enumerate() {
-                            button.primary[index == 0] name="action" value=(action) { (label) }
-                        }
-                    }
+                    form id=[self.id] method="post" action=(self.path) { p { (effect) } (content) }
                 }
             }
         }
     }
+}
+
+/// Returns a button that counts the tasks which match a filter at the time of the page, and then offers an action.
+pub(super) fn bulk_button(visit: &Visit, action: Action, filter: &str, label: &str) -> Markup {
+    let as_of = visit.now().as_millis().to_string();
+    let fields = [("action", action.name()), ("q", filter), ("as_of", &as_of), ("back", &visit.here)];
+    html! { @if visit.is_operator() { a.button href=(link("confirm", fields)) { (label) } } }
 }
 
 /// Returns the button that pauses a queue, or that resumes a paused one.
@@ -123,20 +208,16 @@ pub(super) fn pause_or_resume(visit: &Visit, queue: &QueueState) -> Markup {
 /// Returns the buttons for the tasks with an error: they pause or resume them, end their backoff, and requeue them.
 pub(super) fn error_buttons(visit: &Visit, error: &CommonError) -> Markup {
     let Some(queue) = visit.queue(&error.queue) else { return html! {} };
+    let button = |action, tasks: &Selection, verb, suffix| {
+        let label = format!("{verb} {}{}{suffix}", number(tasks.selected), if error.is_partial { "+" } else { "" });
+        bulk_button(visit, action, &tasks.filter.to_string(), &label)
+    };
     html! {
         @if error.may_need_pause() { (pause_tasks_with(visit, queue, error)) }
         @if error.state == ErrorState::Paused { (resume_tasks_with(visit, queue, error)) }
-        @if error.retries.count > 0 { (retry_now(visit, queue, error)) }
-        @if error.can_requeue { (requeue_dead_letters(visit, queue, error)) }
-        @if error.is_undone() {
-            @let (form, letters) = form_for(visit, error, &error.dead_letters, queue.stats.dead_letters);
-            @let discard = format!("Discard {letters}");
-            (form.ask(
-                &discard,
-                &format!("These sagas were undone, and owe nothing.{}", excess(&error.dead_letters)),
-                &[("discard", &discard)],
-            ))
-        }
+        @if error.retries.count > 0 { (button(Action::RunNow, &error.retries, "Retry", " now")) }
+        @if error.can_requeue { (button(Action::Requeue, &error.dead_letters, "Requeue", "")) }
+        @if error.can_requeue || error.is_undone() { (button(Action::Discard, &error.dead_letters, "Discard", "")) }
     }
 }
 
@@ -176,56 +257,18 @@ pub(super) fn resume_task(visit: &Visit, queue: &QueueName, task: &str) -> Marku
     Form::new(visit).hidden("queue", queue).hidden("task", task).ask(&label, &effect, &[("resume-task", &label)])
 }
 
-fn retry_now(visit: &Visit, queue: &QueueState, error: &CommonError) -> Markup {
-    let (form, tasks) = form_for(visit, error, &error.retries, queue.stats.retrying);
-    let label = format!("Retry {tasks} now");
-    let consequence = match error.state {
-        ErrorState::Paused => "They will start when you resume them.",
-        _ => "If the cause remains, each of them uses up an attempt.",
-    };
-    let effect = format!("Ends the backoff of these tasks.{} {consequence}", excess(&error.retries));
-    form.ask(&label, &effect, &[("run-now", &label)])
+/// Returns the inputs for the new options of tasks.
+pub(super) fn change_fields() -> [Field; 4] {
+    [
+        Field::new("Priority", "priority").placeholder("0 (lowest) to 9"),
+        Field::new("Due in", "delay").placeholder("10m"),
+        Field::new("Or due at", "at").placeholder("2026-05-01T08:00:00Z"),
+        Field::new("Maximum attempts", "max_attempts").placeholder("A number, or unlimited"),
+    ]
 }
 
-fn requeue_dead_letters(visit: &Visit, queue: &QueueState, error: &CommonError) -> Markup {
-    let (form, letters) = form_for(visit, error, &error.dead_letters, queue.stats.dead_letters);
-    let until = time_of_day(visit.now());
-    let warning = if error.state == ErrorState::Failing { " Tasks are still failing with it." } else { "" };
-    let excess = excess(&error.dead_letters);
-    let effect = format!("Applies to the dead letters with this error, as of {until}.{excess}{warning}");
-    requeue_or_discard(form, &letters, &effect)
-}
-
-/// Begins a form for some tasks with an error, and returns their number for its label. `in_queue` is the number of all
-/// tasks with their status.
-fn form_for<'a>(visit: &'a Visit, error: &CommonError, tasks: &Selection, in_queue: u64) -> (Form<'a>, String) {
-    let (most, label) = if error.is_partial && in_queue > tasks.selected {
-        (in_queue, format!("{}+", number(tasks.selected)))
-    } else {
-        (tasks.selected, number(tasks.selected))
-    };
-    (Form::bulk(visit, &tasks.filter.to_string(), most, error.queue.as_str()), label)
-}
-
-fn excess(tasks: &Selection) -> String {
-    tasks.describe_excess().map(|excess| format!(" It {excess}.")).unwrap_or_default()
-}
-
-pub(super) fn requeue_or_discard(form: Form<'_>, letters: &str, effect: &str) -> Markup {
-    let requeue = format!("Requeue {letters}");
-    let discard = format!("Discard {letters}");
-    let purge = format!("Purge {letters}");
-    let effect = format!("{effect} A requeue discards those that a later call with their unique key has superseded.");
-    form.ask(&requeue, &effect, &[("requeue", &requeue), ("discard", &discard), ("purge", &purge)])
-}
-
-/// Returns the button that gives tasks new options.
+/// Returns the button that gives a task new options.
 pub(super) fn change(form: Form<'_>, label: &str, effect: &str) -> Markup {
-    let inputs = html! {
-        label { "Priority" input name="priority" type="number" min="0" max="9" placeholder="0 (lowest) to 9"; }
-        label { "Due in" input name="delay" placeholder="10m"; }
-        label { "Or due at" input name="at" placeholder="2026-05-01T08:00:00Z"; }
-        label { "Maximum attempts" input name="max_attempts" placeholder="A number, or unlimited"; }
-    };
-    form.with(inputs).ask(label, &format!("{effect} Leave a field empty to keep its value."), &[("change", label)])
+    let form = change_fields().into_iter().fold(form, Form::with);
+    form.ask(label, &format!("{effect} Leave a field empty to keep its value."), &[("change", label)])
 }

@@ -5,7 +5,7 @@ use dtq_core::types::{GroupOverride, QueueName};
 use maud::{Markup, html};
 
 use super::fields::Fields;
-use super::forms::Form;
+use super::forms::{Field, Form};
 use super::parts::{Cell, heads};
 use super::visit::Visit;
 use crate::common::groups;
@@ -87,8 +87,7 @@ fn override_row(visit: &Visit, queue: &QueueState, own: &GroupOverride) -> Marku
 
 /// Returns the forms for a group whose name the visitor types.
 pub(super) fn forms_for_any(visit: &Visit, queue: &QueueName) -> Markup {
-    let form =
-        || Form::new(visit).hidden("queue", queue).with(html! { label { "Group" input name="group" required; } });
+    let form = || Form::new(visit).hidden("queue", queue).with(Field::new("Group", "group").required());
     let pause_help = "Its running tasks and the other groups will continue.";
     let limits = form().input("Task (optional)", "task", "").input("Concurrency limit", "concurrency", "").input(
         "Rate limit, such as 50/s",

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use dtq_core::store::StoreError;
 use maud::{DOCTYPE, Markup, html};
 
+use super::fields::Fields;
 use super::parts::{head, long_fact, prose};
 use crate::common::overview::Overview;
 use crate::diagnostics::finding::Level;
@@ -25,6 +26,8 @@ pub(super) struct Page {
     /// The link of the header that is marked.
     pub(super) section: &'static str,
     pub(super) title: String,
+    /// The result of the action that has led to the page.
+    pub(super) notice: Option<String>,
     pub(super) main: Markup,
 }
 
@@ -63,9 +66,22 @@ impl Page {
         Self { status: StatusCode::SERVICE_UNAVAILABLE, ..page }
     }
 
+    /// Adds what has become of a form that the store did not take, and a button that sends it to `path` again.
+    pub(super) fn after_form(self, notice: &str, path: &str, form: &Fields) -> Self {
+        let main = html! {
+            (self.main)
+            form.confirm method="post" action=(path.trim_start_matches('/')) {
+                @for (name, value) in form.iter() { input type="hidden" name=(name) value=(value); }
+                @if form.get("action").is_some() { button.primary { "Send it again" } " " }
+                a.button href=(form.back()) { "Back" }
+            }
+        };
+        Self { is_live: false, notice: Some(notice.to_owned()), main, ..self }
+    }
+
     pub(super) fn new(section: &'static str, title: &str, main: Markup) -> Self {
         let title = title.trim_end_matches(['.', ':', ',']).to_owned();
-        Self { status: StatusCode::OK, is_live: true, section, title, main }
+        Self { status: StatusCode::OK, is_live: true, section, title, notice: None, main }
     }
 
     /// Returns the document. `state` is `None` if the visitor may not see the store, or if the store does not reply.
@@ -85,7 +101,8 @@ impl Page {
                     script src="dtq.js" defer {}
                 }
                 body {
-                    (header(label, self.section, state.map(|(snapshot, _)| snapshot)))
+                    (header(label, self.section, state.map(|(snapshot, _)| snapshot), self.is_live))
+                    @if let Some(notice) = &self.notice { p #result role="status" { (prose(notice)) } }
                     main data-live[self.is_live] {
                         // The overview has these queues among its problems.
                         @if self.section != "Overview" {
@@ -119,7 +136,7 @@ fn missing_queues(overview: &Overview) -> Markup {
     }
 }
 
-fn header(label: &str, current: &str, snapshot: Option<&Snapshot>) -> Markup {
+fn header(label: &str, current: &str, snapshot: Option<&Snapshot>, is_live: bool) -> Markup {
     let overview = snapshot.map(|snapshot| &snapshot.overview);
     let failures = snapshot.map_or(0, |snapshot| snapshot.failures.problems());
     html! {
@@ -140,7 +157,9 @@ fn header(label: &str, current: &str, snapshot: Option<&Snapshot>) -> Markup {
                     aria-label="Search by task id, key, queue or task name";
             }
             @if let Some(overview) = overview {
-                time datetime=(overview.now()) { (time_of_day(overview.now())) " UTC" }
+                time datetime=(overview.now()) title=[(!is_live).then_some("This page does not update itself.")] {
+                    @if !is_live { "as of " } (time_of_day(overview.now())) " UTC"
+                }
             }
         }
     }

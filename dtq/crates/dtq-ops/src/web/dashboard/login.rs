@@ -33,6 +33,7 @@ pub(super) async fn show(State(site): State<Arc<Site>>, RawQuery(query): RawQuer
         Authenticator::Generated(_) if !fields.text("key").is_empty() => {
             return log_in(State(site), HeaderMap::new(), query.into()).await;
         }
+        _ if fields.text("after") == "form" => "Your session has ended, so nothing was changed.",
         Authenticator::Generated(_) => "Open the link that the server has logged at its start.",
         Authenticator::Keys(_) => "Log in with your API key.",
     };

@@ -1,7 +1,7 @@
 //! The dashboard: HTML pages that work without a script.
 //!
 //! A request becomes a [`Visit`]. A function in `pages/` turns it into a [`Page`], and `layout.rs` adds header and
-//! footer. Forms are sent to `actions.rs` and `bulk.rs`.
+//! footer. Forms are sent to `actions.rs` and `bulk.rs`, and `results.rs` has what the next page says about them.
 //!
 //! All pages have paths of one segment, such as `queue?name=high`. So their links are relative, and work under any
 //! prefix.
@@ -17,6 +17,7 @@ mod layout;
 mod login;
 mod pages;
 mod parts;
+mod results;
 mod timeline;
 mod visit;
 
@@ -29,7 +30,10 @@ use axum::middleware::map_response;
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::{MethodRouter, get, post};
 use bytes::Bytes;
+use fields::{link, split_link};
+use futures_util::future::BoxFuture;
 use layout::Page;
+use results::Refusal;
 use visit::Visit;
 
 use super::errors::HttpError;
@@ -58,23 +62,31 @@ pub(super) struct Dashboard {
     events: pages::activity::LatestEvents,
 }
 
+type Show = fn(Visit) -> BoxFuture<'static, Result<Page, HttpError>>;
+
+const PAGES: [(&str, Show); 10] = [
+    ("overview", |visit| Box::pin(pages::overview::show(visit))),
+    ("queue", |visit| Box::pin(pages::queue::show(visit))),
+    ("failures", |visit| Box::pin(pages::failures::show(visit))),
+    ("tasks", |visit| Box::pin(pages::tasks::show(visit))),
+    ("task", |visit| Box::pin(pages::task::show(visit))),
+    ("workers", |visit| Box::pin(pages::workers::show(visit))),
+    ("schedules", |visit| Box::pin(pages::schedules::show_all(visit))),
+    ("schedule", |visit| Box::pin(pages::schedules::show_one(visit))),
+    ("activity", |visit| Box::pin(pages::activity::show(visit))),
+    ("confirm", |visit| Box::pin(pages::confirm::show(visit))),
+];
+
 pub(super) fn routes() -> Router<Arc<Site>> {
-    Router::new()
+    PAGES
+        .into_iter()
+        .fold(Router::new(), |router, (name, show)| router.route(&format!("/{name}"), page(show)))
         .route("/", get(home))
-        .route("/overview", page(pages::overview::show))
-        .route("/queue", page(pages::queue::show))
-        .route("/failures", page(pages::failures::show))
-        .route("/tasks", page(pages::tasks::show))
-        .route("/task", page(pages::task::show))
-        .route("/workers", page(pages::workers::show))
-        .route("/schedules", page(pages::schedules::show_all))
-        .route("/schedule", page(pages::schedules::show_one))
-        .route("/activity", page(pages::activity::show))
         .route("/search", get(async |visit: Visit| or_error_page(&visit, pages::search::find(&visit).await)))
         .route("/download", get(async |visit: Visit| or_error_page(&visit, pages::task::download(&visit).await)))
         .route("/watch", get(pages::task::watch))
-        .route("/act", form(actions::apply))
-        .route("/bulk", form(bulk::apply))
+        .route("/act", form("act", actions::apply))
+        .route("/bulk", form("bulk", bulk::apply))
         .route("/login", get(login::show).post(login::log_in).layer(DefaultBodyLimit::max(login::MAX_FORM)))
         .route("/logout", post(login::log_out))
         .route("/dtq.css", asset("text/css", include_str!("assets/dtq.css")))
@@ -93,15 +105,19 @@ async fn home(OriginalUri(uri): OriginalUri) -> Redirect {
 }
 
 /// Returns the route of a page. Visitors with the same role share it for two seconds.
-fn page<F: Future<Output = Result<Page, HttpError>> + Send + 'static>(show: fn(Visit) -> F) -> MethodRouter<Arc<Site>> {
+fn page(show: Show) -> MethodRouter<Arc<Site>> {
     get(move |visit: Visit| async move {
         let render = async { visit.render(show(visit.clone()).await.unwrap_or_else(Page::from)) };
+        if visit.result.is_some() {
+            return render.await;
+        }
         visit.site.dashboard.pages.get((visit.here.clone(), visit.access.role()), Box::pin(render)).await
     })
 }
 
 /// Returns the route of a form. The next page shows its effect.
 fn form<F: Future<Output = Result<Response, HttpError>> + Send + 'static>(
+    path: &'static str,
     apply: fn(Visit) -> F,
 ) -> MethodRouter<Arc<Site>> {
     let submit = move |visit: Visit| async move {
@@ -110,9 +126,33 @@ fn form<F: Future<Output = Result<Response, HttpError>> + Send + 'static>(
         visit.site.failures.clear();
         visit.site.snapshots.clear();
         visit.site.dashboard.pages.clear();
-        or_error_page(&visit, response)
+        match response {
+            Ok(response) => response,
+            Err(error) => refused(visit, path, error).await,
+        }
     };
     post(submit).get(async || Redirect::to("overview"))
+}
+
+/// Shows the page of a form again, with what the visitor has typed and why that was not applied.
+async fn refused(mut visit: Visit, path: &str, error: HttpError) -> Response {
+    let form = visit.fields.clone();
+    let refusal = Refusal::new(form.clone(), &error);
+    visit.snapshot = match visit.site.snapshot().await {
+        Ok(snapshot) => snapshot,
+        Err(error) => {
+            let page = Page::from_store_error(&visit.site, &error, visit.access.role());
+            return page.after_form(refusal.show(), path, &form).render(&visit.site, None).into_response();
+        }
+    };
+    let (name, fields) = split_link(form.text("page"));
+    let again = Visit { here: link(name, fields.iter()), fields, refusal: Some(refusal.into()), ..visit.clone() };
+    if let Some((_, show)) = PAGES.iter().find(|(own, _)| *own == name)
+        && let Ok(page) = show(again.clone()).await
+    {
+        return again.render(Page { status: error.status(), is_live: false, ..page }).into_response();
+    }
+    or_error_page(&visit, Err::<Response, _>(error))
 }
 
 fn or_error_page(visit: &Visit, result: Result<impl IntoResponse, HttpError>) -> Response {

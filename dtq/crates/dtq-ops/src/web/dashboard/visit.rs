@@ -3,14 +3,17 @@
 use std::sync::Arc;
 
 use axum::extract::{FromRequest, Request};
+use axum::http::header::REFERER;
 use axum::http::{Method, StatusCode};
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use bytes::Bytes;
+use dtq_core::store::StoreError;
 use dtq_core::types::{QueueName, Timestamp};
 use dtq_runtime::client::Client;
 
 use super::fields::{Fields, link};
 use super::layout::Page;
+use super::results::{self, Refusal};
 use crate::common::overview::{Overview, QueueState};
 use crate::diagnostics::finding::{Finding, Kind, Level};
 use crate::web::errors::HttpError;
@@ -31,6 +34,10 @@ pub(super) struct Visit {
     pub(super) fields: Fields,
     /// The link to the requested page, or to the page of the form.
     pub(super) here: String,
+    /// What the action has done that has led to the page.
+    pub(super) result: Option<&'static str>,
+    /// Set if the page is shown because one of its forms was refused.
+    pub(super) refusal: Option<Arc<Refusal>>,
 }
 
 impl FromRequest<Arc<Site>> for Visit {
@@ -40,17 +47,31 @@ impl FromRequest<Arc<Site>> for Visit {
         let refuse = |error: HttpError| Page::from(error).render(site, None).into_response();
         let (request, body) = request.into_parts();
         let is_form = request.method == Method::POST;
-        let mut fields = Fields::read(request.uri.query().unwrap_or_default().as_bytes());
+        let query = Fields::read(request.uri.query().unwrap_or_default().as_bytes());
+        let (result, mut fields) = (results::sentence(query.text("result")), query.without("result"));
         let mut here = link(request.uri.path().trim_start_matches('/'), fields.iter());
+        // `form` has the fields of a form that was not applied.
+        let store_error = |error: StoreError, role, form: Option<&Fields>| {
+            let page = Page::from_store_error(site, &error, role);
+            let page = match form {
+                Some(form) => page.after_form("Nothing was changed.", request.uri.path(), form),
+                None => page,
+            };
+            page.render(site, None).into_response()
+        };
         let access = match site.authenticator.authenticate(&request) {
             Ok(access) => access,
-            Err(_) if site.authenticator.has_keys() => {
+            Err(_) if site.authenticator.has_keys() => match site.session_access(&request).await {
+                Ok(Some(access)) => access,
+                Ok(None) if is_form => {
+                    let page = request.headers.get(REFERER).and_then(|link| link.to_str().ok()?.rsplit('/').next());
+                    let fields = [("back", page.unwrap_or_default()), ("after", "form")];
+                    return Err(Redirect::to(&link("login", fields)).into_response());
+                }
+                Ok(None) => return Err(Redirect::to(&link("login", [("back", here.as_str())])).into_response()),
                 // The visitor is still unknown, and so may not see the details of an error.
-                let unchecked =
-                    |error| Page::from_store_error(site, &error, Role::Read).render(site, None).into_response();
-                let to_login = || Redirect::to(&link("login", [("back", here.as_str())])).into_response();
-                site.session_access(&request).await.map_err(unchecked)?.ok_or_else(to_login)?
-            }
+                Err(error) => return Err(store_error(error, Role::Read, is_form.then_some(&fields))),
+            },
             Err(error) => return Err(refuse(error)),
         };
         access.require(if is_form { &[Role::Operate] } else { Role::READERS }).map_err(refuse)?;
@@ -66,9 +87,8 @@ impl FromRequest<Arc<Site>> for Visit {
         let without_findings =
             |overview| Arc::new(Snapshot { overview, failures: Arc::default(), findings: Vec::new() });
         let snapshot = if is_form { site.overview().await.map(without_findings) } else { site.snapshot().await };
-        let snapshot = snapshot
-            .map_err(|error| Page::from_store_error(site, &error, access.role()).render(site, None).into_response())?;
-        Ok(Self { site: site.clone(), access, snapshot, fields, here })
+        let snapshot = snapshot.map_err(|error| store_error(error, access.role(), is_form.then_some(&fields)))?;
+        Ok(Self { site: site.clone(), access, snapshot, fields, here, result, refusal: None })
     }
 }
 
@@ -125,6 +145,7 @@ impl Visit {
     }
 
     pub(super) fn render(&self, page: Page) -> (StatusCode, Html<Bytes>) {
-        page.render(&self.site, Some((&self.snapshot, self.access.role())))
+        let notice = self.refusal.as_ref().and_then(|refusal| refusal.unshown()).or(self.result).map(str::to_owned);
+        Page { notice, ..page }.render(&self.site, Some((&self.snapshot, self.access.role())))
     }
 }

@@ -21,7 +21,7 @@ function patch(old, fresh) {
 // Rows must not move while a person fills in a form, or has selected tasks or text.
 const isInUse = () => find("details[open], input:checked") || !getSelection().isCollapsed;
 
-// Keeps the old data, in grey, below a sentence.
+// Keeps the old data, in grey, below a sentence. The tab no longer looks calm either.
 function showStale(headline, detail) {
   const notice = find("#stale") ?? Object.assign(document.createElement("p"), { id: "stale", role: "alert" });
   const time = find("header time");
@@ -29,18 +29,33 @@ function showStale(headline, detail) {
   notice.replaceChildren(bold, ` ${time ? `This page was last updated at ${time.textContent}.` : ""} ${detail}`);
   find("main").classList.add("stale");
   find("main").before(notice);
+  document.title = `${headline.replace(/\.$/, "")} · dtq`;
+  find("link[rel=icon]").href = "icon-failing.svg";
 }
 
+const textOf = (page, selector) => page.querySelector(selector)?.textContent ?? "";
+
+// What a page says at a glance. Its numbers may change without notice while it is in use.
+const verdictOf = page => [...page.querySelectorAll("main :is(h1, h2)")].map(heading => heading.className).join()
+  + textOf(page, "h1").replace(/[\d,:]+/g, "") + page.querySelector("link[rel=icon]").getAttribute("href");
+
 async function refresh() {
-  if (document.hidden || !find("main[data-live]") || isInUse()) return;
+  if (!find("main[data-live]")) return;
   const response = await fetch(location.href, { signal: AbortSignal.timeout(20000) });
-  if (response.redirected) return location.assign(response.url);
+  if (response.redirected && !isInUse()) return location.assign(response.url);
+  if (response.redirected) return showStale("Your session has ended.", "Reload the page to log in.");
   const page = new DOMParser().parseFromString(await response.text(), "text/html");
   if (!page.querySelector("header .home")) throw new Error(`status ${response.status}`);
-  if (response.status >= 500 && find("header time")) {
-    return showStale(page.querySelector("h1").textContent, page.querySelector("dd")?.textContent ?? "");
+  if (response.status >= 500 && find("header time")) return showStale(textOf(page, "h1"), textOf(page, "dd"));
+  if (isInUse()) {
+    const why = "It stands still while a form is open or something is selected.";
+    if (find("#stale") || verdictOf(page) !== verdictOf(document)) {
+      showStale(textOf(page, "h1.bad") || "This page is out of date.", why);
+    } else if (find("header time") && !find("header time").title) {
+      Object.assign(find("header time"), { title: why }).prepend("as of ");
+    }
+    return;
   }
-  if (isInUse()) return;
   find("#stale")?.remove();
   // The stream of a task keeps its log up to date.
   if (find("#log")) page.querySelector("#log")?.replaceWith(find("#log").cloneNode(true));
@@ -49,10 +64,19 @@ async function refresh() {
   for (const part of ["title", "link[rel=icon]", "header", "main", "footer"]) patch(find(part), page.querySelector(part));
 }
 
+// A hidden page is refreshed too, because its tab shows whether there is a problem.
 const refreshOrReport = () => refresh().catch(error => showStale("The dashboard's server is not responding.", error.message));
-const keepFresh = () => setTimeout(() => refreshOrReport().then(keepFresh), INTERVAL);
+const keepFresh = () => setTimeout(() => refreshOrReport().then(keepFresh), document.hidden ? 6 * INTERVAL : INTERVAL);
 keepFresh();
-document.addEventListener("visibilitychange", refreshOrReport);
+document.addEventListener("visibilitychange", () => document.hidden || refreshOrReport());
+
+// The result of an action is shown once, and not after a reload.
+if (find("#result") && find("main[data-live]")) {
+  const address = new URL(location.href);
+  address.searchParams.delete("result");
+  history.replaceState(null, "", address);
+  setTimeout(() => find("#result").remove(), 6 * INTERVAL);
+}
 
 // Follows the task of the page. Browsers allow few connections to a host, so a hidden page has none.
 let updates, hasFinished;
@@ -72,8 +96,8 @@ function watchTask() {
     find("#log pre").append(`${text}\n`);
   }
   // As in `line_text`.
-  const textOf = ({ step, text, is_first }) => step ? `${step.task}: ${text || (is_first ? "(no result)" : "")}` : text;
-  on("log", line => addLine(`${line.at.slice(11, 19)} ${textOf(line)}`));
+  const lineText = ({ step, text, is_first }) => step ? `${step.task}: ${text || (is_first ? "(no result)" : "")}` : text;
+  on("log", line => addLine(`${line.at.slice(11, 19)} ${lineText(line)}`));
   on("skipped", () => addLine("Some lines are no longer stored."));
 
   // The server shares a page among its visitors for two seconds.

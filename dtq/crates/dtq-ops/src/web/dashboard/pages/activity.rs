@@ -25,7 +25,7 @@ use crate::web::visibility::values;
 /// The number of rows of each table.
 const ROWS: usize = 30;
 
-/// The number of entries that are read from the audit logs of all queues together.
+/// The number of entries that are read from the audit logs of all queues together, for each page.
 const MAX_AUDIT_ENTRIES: usize = 3000;
 
 /// After this time without a visitor, the list of events starts again.
@@ -33,17 +33,28 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {
     let queues: Vec<_> = visit.overview().queues.iter().map(|queue| queue.name.clone()).collect();
-    let entries = merged_actions(&visit, &queues, ROWS).await;
-    let headline = match entries.as_deref() {
-        Ok([last, ..]) => format!("The last manual action was at {}.", minute(last.at, visit.now())),
-        Ok([]) => "No manual actions.".into(),
+    let page = visit.fields.optional::<u8>("page")?.map_or(0, usize::from);
+    let entries = merged_actions(&visit, &queues, page + 1).await;
+    let headline = match entries.as_ref().map(|(entries, _)| entries.first()) {
+        Ok(Some(last)) => format!("The last manual action was at {}.", minute(last.at, visit.now())),
+        Ok(None) => "No manual actions.".into(),
         Err(_) => "Activity".into(),
     };
+    let link = |page: usize| visit.link_with(&[("page", &page.to_string())]);
+    let actions = entries.map(|(entries, is_partial)| {
+        html! {
+            (action_table(&visit, entries.chunks(ROWS).nth(page).unwrap_or_default()))
+            p.more.pages {
+                @if page > 0 { a href=(link(page - 1)) { "Later" } }
+                @if is_partial || entries.len() > (page + 1) * ROWS { a href=(link(page + 1)) { "Earlier" } }
+            }
+        }
+    });
     let events = visit.site.dashboard.events.read(&visit, queues).await;
     let main = html! {
         (head(Level::Ok, &headline, html! {}, html! {}))
         div.two {
-            div { (or_notice("Manual actions", entries.map(|entries| action_table(&visit, &entries)))) }
+            div { (or_notice("Manual actions", actions)) }
             div { (or_notice("Events", events.map(|events| event_table(&events)))) }
         }
     };
@@ -52,13 +63,20 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
 
 /// Returns the table of the latest manual actions on some queues.
 pub(super) async fn actions(visit: &Visit, queues: &[QueueName], rows: usize) -> Result<Markup, StoreError> {
-    Ok(action_table(visit, &merged_actions(visit, queues, rows).await?))
+    let (entries, _) = merged_actions(visit, queues, 1).await?;
+    Ok(action_table(visit, &entries[..rows.min(entries.len())]))
 }
 
-/// Returns manual actions, newest first. The batches of one bulk action become one entry.
-async fn merged_actions(visit: &Visit, queues: &[QueueName], rows: usize) -> Result<Vec<AuditEntry>, StoreError> {
-    let limit = (MAX_AUDIT_ENTRIES / queues.len().max(1)).clamp(3, 500);
+/// Returns the manual actions for some pages, newest first, and whether a queue has more. The batches of one bulk action
+/// become one entry.
+async fn merged_actions(
+    visit: &Visit,
+    queues: &[QueueName],
+    pages: usize,
+) -> Result<(Vec<AuditEntry>, bool), StoreError> {
+    let limit = (MAX_AUDIT_ENTRIES / queues.len().max(1)).clamp(ROWS, 500) * pages;
     let mut entries = audit_logs(&visit.client(), queues, limit, &mut Unavailable::default()).await?;
+    let is_partial = entries.chunk_by(|one, other| one.queue == other.queue).any(|own| own.len() == limit);
     entries.dedup_by(|older, newer| {
         let is_same = (&older.queue, older.action, &older.target, &older.actor)
             == (&newer.queue, newer.action, &newer.target, &newer.actor);
@@ -70,8 +88,7 @@ async fn merged_actions(visit: &Visit, queues: &[QueueName], rows: usize) -> Res
         is_batch
     });
     entries.sort_by_key(|entry| Reverse(entry.at));
-    entries.truncate(rows);
-    Ok(entries.into_iter().map(|entry| values::audit_entry(entry, visit.access.role())).collect())
+    Ok((entries.into_iter().map(|entry| values::audit_entry(entry, visit.access.role())).collect(), is_partial))
 }
 
 /// Describes an action without its actor: `paused emails: “provider is down”`. Leaves out filters, which can quote

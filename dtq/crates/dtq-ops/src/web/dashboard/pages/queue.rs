@@ -5,15 +5,16 @@ use std::time::Duration;
 
 use dtq_core::store::StoreError;
 use dtq_core::types::{AttemptCounts, QueueName, QueueSample, SeriesPoint, SeriesSpan};
+use dtq_runtime::admin::bulk::Action;
 use maud::{Markup, html};
 
 use super::{activity, overview};
 use crate::common::overview::QueueState;
 use crate::diagnostics::finding::{Kind, Level};
-use crate::text::phrases::{count, declared_limits, duration, number, percent, time_of_day};
+use crate::text::phrases::{count, declared_limits, duration, number, percent};
 use crate::web::dashboard::charts::{Bars, Row, Series};
 use crate::web::dashboard::fields::{task_link, tasks_link};
-use crate::web::dashboard::forms::{Form, pause_or_resume};
+use crate::web::dashboard::forms::{Form, bulk_button, pause_or_resume};
 use crate::web::dashboard::layout::Page;
 use crate::web::dashboard::parts::{Cell, fact, head, heads, or_notice};
 use crate::web::dashboard::timeline::{Timeline, chosen_span, row};
@@ -108,11 +109,8 @@ fn limits_form(visit: &Visit, queue: &QueueState) -> Markup {
 }
 
 fn purge_form(visit: &Visit, queue: &QueueState) -> Markup {
-    let name = queue.name.as_str();
-    let tasks = count(queue.stats.backlog(), "task");
-    let effect = format!("Deletes the backlog of {tasks}, as of {}. Running tasks continue.", time_of_day(visit.now()));
-    let form = Form::bulk(visit, &format!("queue:{name} status:backlog"), queue.stats.backlog(), name);
-    form.ask("Purge queue", &effect, &[("purge-backlog", &format!("Purge {name}"))])
+    let filter = format!("queue:{} status:backlog", queue.name);
+    html! { @if queue.stats.backlog() > 0 { (bulk_button(visit, Action::PurgeBacklog, &filter, "Purge queue")) } }
 }
 
 /// One chart of the queue with its numbers.

@@ -1,4 +1,4 @@
-//! Search: leads to a task by its id or key, to a queue, or to a list of tasks.
+//! Search: leads to a task by its id or key, to a queue, or to the tasks of a group or a filter.
 
 use axum::response::{IntoResponse, Redirect, Response};
 use dtq_core::types::{MAX_KEY_LEN, TaskId, TaskSummary};
@@ -17,7 +17,7 @@ pub(in crate::web::dashboard) async fn find(visit: &Visit) -> Result<Response, H
     let link = match link_by_name(visit, text) {
         Some(link) => link,
         None => match with_key(visit, text).await?.as_slice() {
-            [] => tasks_link(text),
+            [] => tasks_link(&of_group(visit, text).await?.unwrap_or_else(|| text.to_owned())),
             [id] => task_link(id),
             several => return Ok(visit.render(list(visit, several).await?).into_response()),
         },
@@ -40,14 +40,28 @@ fn link_by_name(visit: &Visit, text: &str) -> Option<String> {
 
 /// Returns the tasks of all queues that have this text as their key.
 async fn with_key(visit: &Visit, text: &str) -> Result<Vec<TaskId>, HttpError> {
-    let is_filter = text.parse::<TaskFilter>().is_ok_and(|filter| !filter.reveals_payloads());
     // Keys are built from arguments, which a reader could guess.
-    if !visit.is_operator() || is_filter || text.len() > MAX_KEY_LEN {
+    if !visit.is_operator() || is_filter(text) || text.len() > MAX_KEY_LEN {
         return Ok(Vec::new());
     }
     let client = visit.client();
     let queues: Vec<_> = visit.overview().queues.iter().map(|queue| queue.name.clone()).collect();
     Ok(find_by_key(&client, &queues, text, None).await?.into_keys().flatten().collect())
+}
+
+/// Returns the filter for a group with this name, if it has a task.
+async fn of_group(visit: &Visit, text: &str) -> Result<Option<String>, HttpError> {
+    if is_filter(text) || text.len() > MAX_KEY_LEN {
+        return Ok(None);
+    }
+    let _permit = visit.site.search_permits.try_acquire(&visit.access)?;
+    let tasks = visit.client().tasks().group(text);
+    Ok(tasks.page(None, 1).await?.tasks.first().map(|_| tasks.filter().to_string()))
+}
+
+/// Any other text searches the payloads.
+fn is_filter(text: &str) -> bool {
+    text.parse::<TaskFilter>().is_ok_and(|filter| !filter.reveals_payloads())
 }
 
 async fn list(visit: &Visit, ids: &[TaskId]) -> Result<Page, HttpError> {

@@ -4,20 +4,22 @@ use std::collections::HashMap;
 
 use dtq_core::build;
 use dtq_core::store::CheckedChanges;
-use dtq_core::types::{QueueName, Status, TaskSummary};
+use dtq_core::types::{Status, TaskSummary};
 use dtq_runtime::admin::bulk::Action;
 use dtq_runtime::admin::scan::Scan;
 use dtq_runtime::admin::{TaskFilter, TaskPage};
 use maud::{Markup, html};
 
+use super::confirm::statuses_for;
 use crate::common::overview::QueueState;
-use crate::text::phrases::{count, group_name, minute, number, time_of_day};
+use crate::text::phrases::{group_name, minute, number};
 use crate::web::dashboard::fields::{parse_filter, queue_link, task_link, tasks_link};
-use crate::web::dashboard::forms::{Form, change, requeue_or_discard};
+use crate::web::dashboard::forms::Form;
 use crate::web::dashboard::layout::Page;
 use crate::web::dashboard::parts::{Cell, excerpt, heads, prose, status};
 use crate::web::dashboard::visit::Visit;
 use crate::web::errors::HttpError;
+use crate::web::submission::own_key;
 use crate::web::visibility::values;
 
 const ROWS: usize = 50;
@@ -55,7 +57,7 @@ async fn matching(visit: &Visit) -> Result<Page, HttpError> {
     let _permit = if is_search { Some(visit.site.search_permits.try_acquire(&visit.access)?) } else { None };
     let page = list(visit, &filter).await?;
     let main = html! {
-        (filter_form(visit, html! { (buttons(visit, &filter)) (counts(visit, &filter)) }))
+        (filter_form(visit, html! { (buttons(visit, &filter, &page)) (counts(visit, &filter)) }))
         (table(visit, &page.tasks))
         (footer(visit, &filter, &page))
     };
@@ -92,7 +94,11 @@ fn filter_form(visit: &Visit, rest: Markup) -> Markup {
     html! {
         div.filter {
             label for="filter" { "Filter" }
-            form action="search" {
+            // The bulk actions send this form too, so they use the text that is visible. Enter uses the first button.
+            form #filtering action="search" {
+                button hidden { "Search" }
+                input type="hidden" name="as_of" value=(visit.now().as_millis());
+                input type="hidden" name="back" value=(visit.here);
                 input #filter name="q" value=(filter_text(visit)) autocomplete="off" autocapitalize="off"
                     placeholder="For example: queue:high status:running task:charge enqueued_before:1h";
             }
@@ -106,50 +112,36 @@ fn total(visit: &Visit, filter: &TaskFilter, statuses: &[Status]) -> u64 {
     queues(visit, filter).flat_map(|queue| statuses.iter().map(|&status| queue.stats.at_most(status))).sum()
 }
 
-fn buttons(visit: &Visit, filter: &TaskFilter) -> Markup {
-    let on_all = [Action::Cancel, Action::RunNow, Action::Change(CheckedChanges::default()), Action::Requeue];
+fn buttons(visit: &Visit, filter: &TaskFilter, page: &TaskPage) -> Markup {
+    let mut on_all = vec![
+        (Action::Cancel, "Cancel all"),
+        (Action::RunNow, "Run all now"),
+        (Action::Change(CheckedChanges::default()), "Change all"),
+        (Action::Requeue, "Requeue all"),
+    ];
+    if statuses_for(Action::Requeue, filter) == [Status::DeadLettered] {
+        on_all.extend([(Action::Discard, "Discard all"), (Action::Purge, "Purge all")]);
+    }
+    let is_complete = page.next.is_none() && visit.fields.get("after").is_none();
+    on_all.retain(|(action, _)| match statuses_for(*action, filter) {
+        statuses if is_complete => page.tasks.iter().any(|task| statuses.contains(&task.status)),
+        statuses => total(visit, filter, &statuses) > 0,
+    });
     let on_selected = [("requeue", "Requeue selected"), ("run-now", "Run selected now"), ("cancel", "Cancel selected")];
     html! {
         div.actions {
-            @for action in on_all { (bulk_button(visit, filter, action)) }
-            (Form::new(visit).id("selected").ask(
-                "Act on selected",
-                "Applies to the tasks selected in the list.",
-                &on_selected,
-            ))
+            @for (action, label) in on_all.into_iter().filter(|_| visit.is_operator()) {
+                button form="filtering" formaction="confirm" name="action" value=(action.name()) { (label) }
+            }
+            @if !page.tasks.is_empty() {
+                (Form::new(visit).id("selected").ask(
+                    "Act on selected",
+                    "Applies to the tasks selected in the list.",
+                    &on_selected,
+                ))
+            }
         }
     }
-}
-
-/// Returns the button that applies an action to the matching tasks, unless none of them has a suitable status.
-fn bulk_button(visit: &Visit, filter: &TaskFilter, action: Action) -> Markup {
-    // Cancelled, expired and failed tasks are requeued only if the filter names them.
-    let selected = if filter.status.is_empty() { &COUNTED[..] } else { &filter.status };
-    let status: Vec<_> = selected.iter().copied().filter(|status| action.statuses().contains(status)).collect();
-    let tasks = total(visit, filter, &status);
-    if tasks == 0 {
-        return html! {};
-    }
-
-    let names = filter.queue.iter().map(QueueName::as_str).collect::<Vec<_>>().join(",");
-    let names = if names.is_empty() { "all queues" } else { &names };
-    let effect = |noun| {
-        let which = if has_conditions(filter) { "the matching tasks among " } else { "" };
-        format!("Applies to {which}{} in {names}, as of {}.", count(tasks, noun), time_of_day(visit.now()))
-    };
-    let is_dead_letters = status == [Status::DeadLettered];
-    let form = Form::bulk(visit, &build!(TaskFilter { status, ..filter.clone() }).to_string(), tasks, names);
-    let (label, effect) = match action {
-        Action::Cancel => ("Cancel all", effect("unfinished task")),
-        Action::RunNow => ("Run all now", effect("delayed or retrying task")),
-        Action::Change(_) => return change(form, "Change all", &effect("backlog task")),
-        Action::Requeue if is_dead_letters => return requeue_or_discard(form, "all", &effect("dead letter")),
-        _ => (
-            "Requeue all",
-            format!("Applies to all matching tasks in {names} that had finished by {}.", time_of_day(visit.now())),
-        ),
-    };
-    form.ask(label, &effect, &[(action.name(), label)])
 }
 
 /// Returns the numbers of tasks by status. Each is a link that narrows the filter.
@@ -224,7 +216,7 @@ fn task_row(visit: &Visit, task: &TaskSummary, has_groups: bool) -> Markup {
             (Cell::optional(attempt))
             (Cell::age(task.enqueued_at, visit.now()).on_phones("old"))
             td.detail {
-                @if let Some(key) = task.key() { code.task-key title="Key" { (excerpt(key)) } " " }
+                @if let Some(key) = task.key().and_then(own_key) { code.task-key title="Key" { (excerpt(key)) } " " }
                 @if task.cancel_requested {
                     "cancellation requested"
                 } @else if let Some(waits) = task.waits_for.as_ref().filter(|waits| !waits.is_empty()) {

@@ -11,6 +11,7 @@ use dtq_core::types::{Record, Status, TaskId, Timestamp};
 use dtq_runtime::workflow::{HistoryEvent, HistoryEventKind, HistoryEventState, WorkflowHistory};
 use maud::{Markup, html};
 
+use crate::common::workflows::FinishedTimes;
 use crate::common::workflows::{
     RelatedTasks, SHOWN_TASKS, adds_to_history, describe_attempts, describe_inline_attempts, task_counts,
 };
@@ -83,7 +84,14 @@ pub(super) fn waterfall(
     let now = task.finished_at.unwrap_or(visit.now());
     let Some((start, end)) = extent(&events[range.clone()], now) else { return html! {} };
     let length = end.since(start).mul_f64(1.05).max(Duration::from_millis(50));
-    let chart = Waterfall { visit, task, related, now, timeline: Timeline::starting(start, length, visit.now()) };
+    let chart = Waterfall {
+        visit,
+        task,
+        related,
+        now,
+        pauses: FinishedTimes::of(task, events),
+        timeline: Timeline::starting(start, length, visit.now()),
+    };
     let rows = html! {
         @for part in fold(events, range.clone()) {
             @if let [event] = &events[part.clone()] {
@@ -168,6 +176,7 @@ struct Waterfall<'a> {
     related: &'a RelatedTasks,
     /// The end of the events that are open.
     now: Timestamp,
+    pauses: FinishedTimes,
     timeline: Timeline,
 }
 
@@ -196,7 +205,7 @@ impl Waterfall<'_> {
                 (self.started(event.started_at))
             }
             @if has_duration {
-                (Cell::text(duration(end.since(event.started_at))).on_phones(""))
+                (Cell::text(duration(self.pauses.active_time(event.started_at, end))).on_phones(""))
             } @else {
                 (Cell::text(NONE))
             }
@@ -239,7 +248,7 @@ impl Waterfall<'_> {
     /// Returns true if a task of a step has failed, and will be tried again.
     fn is_failing(&self, event: &HistoryEvent) -> bool {
         let mut tasks = page_of(self.visit, event).filter_map(|id| self.related.get(id));
-        !event.attempts.is_empty()
+        event.state == HistoryEventState::Open && !event.attempts.is_empty() && !self.task.status.is_terminal()
             || tasks.any(|task| !task.status.is_terminal() && (task.status == Status::Retrying || task.attempt > 1))
     }
 
@@ -323,7 +332,7 @@ impl Waterfall<'_> {
         let class = if failed > 0 { "step folded failed" } else { "step folded" };
         let cells = html! {
             (self.started(start))
-            (Cell::text(duration(end.since(start))).on_phones(""))
+            (Cell::text(duration(self.pauses.active_time(start, end))).on_phones(""))
             td.note.outcome colspan="4" {
                 @if failed > 0 { b { (number(failed)) " failed" } " of " }
                 @else if open > 0 { (number(open)) " unfinished of " }

@@ -6,6 +6,7 @@ mod json;
 
 use std::borrow::Cow;
 
+use axum::body::Body;
 use axum::http::HeaderMap;
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
@@ -17,6 +18,7 @@ use dtq_core::types::{ErrorKind, Metadata, Record, Status, Timestamp};
 use dtq_runtime::admin::TaskFilter;
 use dtq_runtime::admin::bulk::Action;
 use dtq_runtime::workflow::{HistoryEvent, HistoryEventKind, HistoryEventState, WorkflowHistory};
+use futures_util::StreamExt;
 use maud::{Markup, html};
 
 use super::activity::describe;
@@ -27,7 +29,7 @@ use crate::text::phrases::{count, duration, minute, number, time_of_day};
 use crate::text::times::absolute;
 use crate::web::dashboard::fields::{link, queue_link, task_link, tasks_link};
 use crate::web::dashboard::findings;
-use crate::web::dashboard::forms::{Form, change};
+use crate::web::dashboard::forms::{Field, Form, change};
 use crate::web::dashboard::layout::Page;
 use crate::web::dashboard::parts::{fact, head, long_fact, message, or_notice, status};
 use crate::web::dashboard::visit::Visit;
@@ -84,9 +86,13 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
     Ok(Page::new(if task.status == Status::DeadLettered { "Failures" } else { "Tasks" }, &task.task, main))
 }
 
-/// Returns the stream of updates for the page's script. Unlike the API, this route accepts a session.
+/// Returns the stream of updates for the page's script. Unlike the API, this route accepts a session, and the stream
+/// ends with that.
 pub(in crate::web::dashboard) async fn watch(headers: HeaderMap, visit: Visit) -> Result<Response, HttpError> {
-    streams::watch(&visit.site, &visit.access, &visit.fields.required("id")?, streams::resume_at(&headers, None)).await
+    let Visit { site, access, fields, .. } = visit;
+    let response = streams::watch(&site, &access, &fields.required("id")?, streams::resume_at(&headers, None)).await?;
+    let session_end = async move { site.session_end(&headers).await };
+    Ok(response.map(|body| Body::from_stream(body.into_data_stream().take_until(session_end))))
 }
 
 /// Returns the payload, the result or the checkpoint as a file.
@@ -294,9 +300,7 @@ fn buttons_for_unsuccessful(visit: &Visit, task: &Record, history: &WorkflowHist
             (form().ask("I have done it by hand", effect, &[("skip-failed", "Skip failed steps")]))
         }
         @if task.payload.len() <= SHOWN_BYTES && !has_cleanup_error && !is_undone {
-            @let payload = html! {
-                label { "Payload" textarea name="payload" rows="8" { (json::indent(&redact(&task.payload))) } }
-            };
+            @let payload = Field::new("Payload", "payload").rows(8).value(json::indent(&redact(&task.payload)));
             @let effect = "The task runs again from the beginning, with these arguments.";
             (form().with(payload).ask("Edit and requeue", effect, &[("requeue-changed", "Requeue with this payload")]))
         }
@@ -334,20 +338,18 @@ fn signal_form(form: Form<'_>, task: &Record, history: &WorkflowHistory) -> Mark
     let waits = waits.filter(|event| event.state == HistoryEventState::Open);
     let awaited = sorted_distinct(waits.map(|event| &event.name).take(MAX_SUGGESTIONS));
     // With a default among several, a hasty visitor could approve what they meant to reject.
-    let only = if awaited.len() == 1 { awaited.first() } else { None };
-    let inputs = html! {
-        label {
-            "Signal" input name="signal" value=[only] list="signals" required autocomplete="off" autocapitalize="off";
-        }
-        datalist #signals { @for name in &awaited { option value=(name) {} } }
-        label { "Value as JSON" textarea name="value" rows="3" placeholder="null" autocapitalize="off" {} }
-    };
+    let only = if let [name] = &awaited[..] { name.as_str() } else { "" };
+    let name = Field::new("Signal", "signal").value(only).required().suggesting(awaited.into_iter().cloned().collect());
     let effect = if task.status.is_terminal() {
         "The workflow receives the signal once it is requeued."
     } else {
         "The workflow keeps the signal until it waits for one with this name."
     };
-    form.with(inputs).dialog("Send signal", effect, &[("signal", "Send")])
+    form.with(name).with(Field::new("Value as JSON", "value").rows(3).placeholder("null")).dialog(
+        "Send signal",
+        effect,
+        &[("signal", "Send")],
+    )
 }
 
 /// Returns the manual actions that name the task, among the latest 200 of its queue. The audit log cannot be read by
