@@ -344,7 +344,7 @@ async fn a_task_that_leaves_no_record_is_found_by_its_counts(w: &World) {
     fail_many(w, 6, || task("ping").no_dead_letter().retention(Duration::ZERO), "refused").await;
     count_named(w, "ping", 6).await;
     assert_eq!(problems(w).await, ["ping is failing in default."]);
-    open(w, "/").await.shows("left no record").shows("the logs of the workers");
+    open(w, "/").await.shows("no stored task has their error").shows("the logs of the workers");
     w.advance(6 * MINUTE);
     assert_eq!(problems(w).await, [""; 0]);
 }

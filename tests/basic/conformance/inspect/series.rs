@@ -154,7 +154,7 @@ async fn outcomes_are_read_once_for_a_week_by_task_version_and_error(w: &World) 
     }
     report.send(&*w.store(), &queue(DEFAULT)).await.unwrap();
 
-    let declines = Outcomes::failures_with(ErrorKind::Error, Some("order # was declined"));
+    let declines = Outcomes::failures_with(ErrorKind::Error, "order # was declined");
     let read = async || {
         let points = outcomes::read(&*w.store(), &queue(DEFAULT), "a", w.now()).await.unwrap();
         let mut numbers = Vec::from_iter(points.into_iter().map(|point| {

@@ -22,7 +22,8 @@ pub(super) fn find(queue: &QueueState, failures: &Failures, now: Timestamp) -> V
     let errors = failures.in_queue(&queue.name).filter(|error| !is_reported_elsewhere(error));
     let unrecorded = failures.unrecorded.iter().filter(|(own, ..)| *own == queue.name).map(|(_, task, outage)| {
         let (kind, headline) = failing(&queue.name, Some(task), outage.suspect.as_ref().map(|own| own.name.as_str()));
-        let failed = format!("attempts of {task} since {}, which left no record", minute(outage.time.start, now));
+        let failed =
+            format!("attempts of {task} since {}; no stored task has their error", minute(outage.time.start, now));
         Finding::new(kind, headline).fact("Failed", failed)
     });
     for finding in errors.filter_map(|error| finding_of(error, now)).chain(unrecorded) {

@@ -15,9 +15,12 @@ use fnv::FnvHasher;
 
 use super::error_pattern::pattern_of;
 
-/// Messages can have any number of patterns, so a point is a count-min sketch with this many cells. Each error counts
-/// in two of them. One in a thousand other errors has the same two.
-const CELLS: usize = 64;
+/// Messages can have any number of patterns, so a point is a count-min sketch. It has two halves with this many cells,
+/// and each error counts in one cell of each. One in a thousand other errors has the same two.
+const HALF: usize = 32;
+
+/// A cell belongs to another error if its share of all failures exceeds that of the examples by this much.
+const FOREIGN_SHARE: f64 = 0.1;
 
 /// The number of attempts, the number of failures, and then the cells. Missing numbers are zero.
 #[derive(Debug, Clone, Default)]
@@ -34,7 +37,7 @@ impl Outcomes {
 
     fn add(&mut self, index: usize, count: u64) {
         self.0.resize(self.0.len().max(index + 1), 0);
-        self.0[index] += count;
+        self.0[index] = self.0[index].saturating_add(count);
     }
 
     /// Returns one cell of each half.
@@ -43,8 +46,8 @@ impl Outcomes {
         hasher.write(kind.as_str().as_bytes());
         // That message names the worker.
         hasher.write(if kind == ErrorKind::WorkerLost { &[] } else { pattern.as_bytes() });
-        let [low, _, _, _, _, middle, ..] = hasher.finish().to_le_bytes().map(|byte| usize::from(byte) % (CELLS / 2));
-        [low, CELLS / 2 + middle].map(|cell| Self::FIRST_CELL + cell)
+        let [low, _, _, _, _, middle, ..] = hasher.finish().to_le_bytes().map(|byte| usize::from(byte) % HALF);
+        [low, HALF + middle].map(|cell| Self::FIRST_CELL + cell)
     }
 
     /// Returns the number of attempts that have succeeded or failed.
@@ -57,16 +60,39 @@ impl Outcomes {
         self.get(Self::FAILURES).min(self.attempts())
     }
 
-    /// Returns a function that counts the failures with an error. Without a pattern, it counts those whose messages
-    /// differ, which are all but those with a frequent one.
-    pub fn failures_with(kind: ErrorKind, pattern: Option<&str>) -> impl Fn(&Self) -> u64 + use<> {
-        let cells = pattern.or((kind == ErrorKind::WorkerLost).then_some("")).map(|text| Self::cells_of(kind, text));
-        move |own| match cells {
-            Some([one, other]) => own.get(one).min(own.get(other)).min(own.failures()),
-            None => {
-                let most_frequent = own.0.iter().skip(Self::FIRST_CELL).copied().filter(|count| *count > 2).max();
-                own.failures().saturating_sub(most_frequent.unwrap_or(0))
-            }
+    fn half(&self, half: usize) -> [u64; HALF] {
+        std::array::from_fn(|cell| self.get(Self::FIRST_CELL + half * HALF + cell))
+    }
+
+    /// Returns a function that counts the failures with an error.
+    pub fn failures_with(kind: ErrorKind, pattern: &str) -> impl Fn(&Self) -> u64 + use<> {
+        let cells = Self::cells_of(kind, pattern);
+        // An error whose messages differ adds about as much to every cell.
+        let above_median = move |own: &Self, half: usize| {
+            let mut all = own.half(half);
+            own.get(cells[half]).saturating_sub(*all.select_nth_unstable(HALF / 2).1)
+        };
+        move |own| above_median(own, 0).min(above_median(own, 1)).min(own.failures())
+    }
+
+    /// Returns a function that counts the failures with an error whose messages differ, from some examples. It leaves
+    /// out the cells that have a clearly larger share of `all` failures than of those.
+    pub fn failures_like(examples: &[&Failure], all: &[&Self]) -> impl Fn(&Self) -> u64 + use<> {
+        let (mut known, mut total) = (Self::default(), Self::default());
+        examples.iter().for_each(|failure| known.add_failure(failure));
+        for (index, count) in all.iter().flat_map(|outcomes| outcomes.0.iter().enumerate()) {
+            total.add(index, *count);
+        }
+        let share = |of: &Self, cell: usize| of.get(cell) as f64 / of.get(Self::FAILURES).max(1) as f64;
+        let cells = Self::FIRST_CELL..Self::FIRST_CELL + HALF;
+        let cells = Vec::from_iter(cells.filter(|cell| share(&total, *cell) < share(&known, *cell) + FOREIGN_SHARE));
+        move |own| cells.iter().map(|cell| own.get(*cell)).fold(0, u64::saturating_add).min(own.failures())
+    }
+
+    fn add_failure(&mut self, failure: &Failure) {
+        let [one, other] = Self::cells_of(failure.kind, &pattern_of(&failure.message));
+        for index in [Self::ATTEMPTS, Self::FAILURES, one, other] {
+            self.add(index, 1);
         }
     }
 }
@@ -87,11 +113,7 @@ impl OutcomeReport {
 
     /// Counts an attempt that has failed.
     pub fn add_failure(&mut self, task: &str, version_hash: &str, failure: &Failure) {
-        let outcomes = self.of(task, version_hash);
-        let [one, other] = Outcomes::cells_of(failure.kind, &pattern_of(&failure.message));
-        for index in [Outcomes::ATTEMPTS, Outcomes::FAILURES, one, other] {
-            outcomes.add(index, 1);
-        }
+        self.of(task, version_hash).add_failure(failure);
     }
 
     /// Adds the outcomes to the series of a queue.

@@ -237,11 +237,10 @@ impl CommonError {
     pub(crate) fn facts(&self, now: Timestamp) -> Vec<(&'static str, String)> {
         let tasks = |tasks| (tasks > 0).then(|| number(tasks) + if self.is_partial { "+" } else { "" });
         let version = match self.outage.as_ref().and_then(|outage| outage.suspect.as_ref()) {
-            Some(version) => {
-                let share = if self.versions.len() > 1 { "mostly" } else { "only" };
-                Some(format!("{share} {}, since {}", version.name, minute(version.since, now)))
+            Some(version) if self.versions.len() <= 1 => {
+                Some(format!("only {}, since {}", version.name, minute(version.since, now)))
             }
-            None => (!self.versions.is_empty()).then(|| list(&self.versions)),
+            _ => (!self.versions.is_empty()).then(|| list(&self.versions)),
         };
         let facts = [
             ("Task", Some(self.describe_names())),

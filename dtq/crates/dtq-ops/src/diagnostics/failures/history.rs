@@ -5,10 +5,11 @@ use std::ops::Range;
 
 use dtq_core::internal::{ids, sorted_distinct};
 use dtq_core::store::StoreError;
-use dtq_core::types::{ProgramVersion, QueueName, Timestamp};
+use dtq_core::types::{ErrorKind, ProgramVersion, QueueName, Timestamp};
 use dtq_runtime::admin::outcomes::{self, OutcomePoint, Outcomes};
 use dtq_runtime::client::Client;
 
+use super::grouping::Alike;
 use super::rule::{self, Attempts, Tally};
 use crate::common::overview::{Overview, read_each};
 
@@ -50,6 +51,16 @@ impl<'a> History<'a> {
         let versions = overview.versions.iter().map(|version| ids::version_hash(&version.name)).enumerate().rev();
         let versions = versions.map(|(position, hash)| (hash, position)).collect();
         Ok(Self { overview, queue, versions, points: points.collect::<Result<_, StoreError>>()? })
+    }
+
+    /// Returns a function that counts the failures with the error of some tasks.
+    pub(super) fn counter(&self, names: &[String], alike: &Alike<'_>) -> Box<dyn Fn(&Outcomes) -> u64 + Sync> {
+        if alike.pattern.is_some() || alike.kind == ErrorKind::WorkerLost {
+            return Box::new(Outcomes::failures_with(alike.kind, alike.pattern.as_deref().unwrap_or_default()));
+        }
+        let examples = Vec::from_iter(alike.tasks.iter().filter_map(|task| task.last_failure.as_ref()));
+        let all = Vec::from_iter(self.of(names).into_iter().map(|point| &point.outcomes));
+        Box::new(Outcomes::failures_like(&examples, &all))
     }
 
     fn of(&self, names: &[String]) -> Vec<&OutcomePoint> {

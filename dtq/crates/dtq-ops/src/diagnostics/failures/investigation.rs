@@ -93,6 +93,11 @@ impl Investigation<'_> {
         let mut found = Groups::default();
         for (name, mut groups) in isolation::by_name(sample) {
             let paused = Vec::from_iter(groups.keys().filter(|group| self.queue.groups.is_paused(group)).copied());
+            // The retries that an outage of all groups has left behind say nothing about their own.
+            let outage = self.history.outage(&[name.to_owned()], &Outcomes::failures, true);
+            if let Some(outage) = outage.filter(|outage| outage.is_total && outage.is_over) {
+                groups.retain(|_, group| group.has_failed_after(Some(outage.time.end)));
+            }
             let has_persistent = groups.values().any(isolation::FailingGroup::is_persistent);
             let mut separate = Vec::from_iter(paused.iter().filter_map(|group| groups.remove_entry(group)));
             if has_persistent
@@ -188,7 +193,7 @@ impl Investigation<'_> {
     /// Applies the rule. An outage that is over concerns only the tasks that it has left behind. `has_versions` is
     /// false if the versions of the tasks' workers cannot explain the error.
     fn add_outage(&self, error: &mut CommonError, alike: &Alike<'_>, has_versions: bool) {
-        let count = Outcomes::failures_with(alike.kind, alike.pattern.as_deref());
+        let count = self.history.counter(&error.names, alike);
         if has_versions {
             error.versions = self.history.versions_with(&error.names, &count, self.horizon);
         }

@@ -52,7 +52,7 @@ impl FailingGroup<'_> {
         self.is_stuck() || (self.tasks.len() + self.behind.len()) as u64 >= MIN_FAILURES
     }
 
-    fn has_failed_after(&self, success: Option<Timestamp>) -> bool {
+    pub(super) fn has_failed_after(&self, success: Option<Timestamp>) -> bool {
         self.tasks.iter().any(|task| Some(failed_at(task).unwrap_or(task.enqueued_at)) > success)
     }
 

@@ -22,6 +22,7 @@ use dtq_core::types::{QueueName, SeriesSpan, TaskSummary};
 use dtq_runtime::admin::outcomes::Outcomes;
 use dtq_runtime::admin::unavailable::Unavailable;
 use dtq_runtime::client::Client;
+use dtq_runtime::registry::definition::Definition;
 #[cfg(feature = "web")]
 pub(crate) use error::PauseScope;
 pub(crate) use error::{CommonError, ErrorState, Selection};
@@ -37,7 +38,7 @@ use crate::common::overview::{CheckDepth, Overview, QueueState, read_each};
 pub(crate) struct Failures {
     /// The most urgent first.
     pub(crate) errors: Vec<CommonError>,
-    /// The task names that are failing although no record shows it, because those are deleted, or retries succeed.
+    /// The task names that are failing although no record shows it, because those are deleted at once.
     pub(super) unrecorded: Vec<(QueueName, String, Outage)>,
     /// The queues whose tasks could not be listed.
     pub(crate) unreadable: Vec<(QueueName, StoreError)>,
@@ -118,13 +119,21 @@ async fn errors_of(client: &Client, overview: &Overview, queue: &QueueState) -> 
     }
 
     let is_explained =
-        |name: &String| errors.iter().any(|error| error.state < ErrorState::Minor && error.names.contains(name));
-    let unrecorded = names.into_iter().filter(|name| !is_explained(name)).filter_map(|name| {
-        let outage = history.outage(std::slice::from_ref(&name), &Outcomes::failures, true)?;
+        |name: &String| errors.iter().any(|error| error.state != ErrorState::Old && error.names.contains(name));
+    let mut unrecorded = Vec::new();
+    for name in names.into_iter().filter(|name| !is_explained(name)) {
+        let Some(outage) = history.outage(std::slice::from_ref(&name), &Outcomes::failures, true) else { continue };
+        // If its records are normally kept, an operator has requeued or purged them.
         let is_current = !outage.is_over && overview.now().since(outage.time.end) < LONG_QUIET;
-        is_current.then(|| (queue.name.clone(), name, outage))
-    });
-    Ok(Failures { unrecorded: unrecorded.collect(), errors, unreadable: Vec::new() })
+        if is_current && !keeps_records(&Definition::find(client, None, &name).await?) {
+            unrecorded.push((queue.name.clone(), name, outage));
+        }
+    }
+    Ok(Failures { unrecorded, errors, unreadable: Vec::new() })
+}
+
+fn keeps_records(task: &Definition) -> bool {
+    !task.is_unknown && (task.policy.dead_letter || task.policy.retention >= LONG_QUIET)
 }
 
 /// Returns the task names to judge: those with most failures in the last minutes, and then the latest of the sample.

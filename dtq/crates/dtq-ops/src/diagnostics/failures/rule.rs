@@ -73,28 +73,35 @@ pub(super) fn judge(attempts: &[Attempts]) -> Option<Outage> {
     }
 
     let versions = attempts.iter().filter_map(|own| own.version).max().map_or(0, |last| last + 1);
-    let blamed = (1..versions).rev().find_map(|version| blame(attempts, version, explained));
+    // The later versions may have inherited the fault.
+    let blamed = (1..versions).rev().find_map(|first| {
+        let outages = [first..first + 1, first..versions].map(|versions| blame(attempts, versions, explained));
+        outages.into_iter().flatten().max_by(|(one, _), (other, _)| one.total_cmp(other)).map(|(_, outage)| outage)
+    });
     match (blamed, latest) {
         (Some(blamed), Some(latest)) if blamed.intervals.end <= latest.intervals.start => Some(latest),
         (blamed, latest) => blamed.or(latest),
     }
 }
 
-/// Returns the outage of a version if it does worse than the older ones. It must also explain the failures about as
-/// well as their times do, which it does not if it has worked before them, or if other versions have failed meanwhile.
-fn blame(attempts: &[Attempts], version: usize, explained_by_times: f64) -> Option<Outage> {
+/// Returns the outage of some versions with its evidence, if they do worse than the older ones. They must also explain
+/// the failures about as well as their times do, which they do not if they have worked before them, or if other versions
+/// have failed meanwhile.
+fn blame(attempts: &[Attempts], suspects: Range<usize>, explained_by_times: f64) -> Option<(f64, Outage)> {
     let of = |versions: Range<usize>| {
         attempts.iter().filter(move |own| own.version.is_some_and(|version| versions.contains(&version)))
     };
     let tally = |versions| of(versions).fold(Tally::default(), |sum, own| sum + own.tally);
-    let (own, older, all) = (tally(version..version + 1), tally(0..version), tally(0..usize::MAX));
+    let (own, older, all) = (tally(suspects.clone()), tally(0..suspects.start), tally(0..usize::MAX));
     let does_worse = suspicion(own, older) >= SIGNIFICANT && evidence(own, older) >= LIKELY;
-    if !does_worse || suspicion(own, all - own) + LIKELY < explained_by_times {
+    let explained = suspicion(own, all - own);
+    if !does_worse || explained + LIKELY < explained_by_times {
         return None;
     }
-    let intervals = || of(version..version + 1).map(|own| own.interval);
+    let intervals = || of(suspects.clone()).map(|own| own.interval);
     let intervals = intervals().min()?..intervals().max()? + 1;
-    Some(Outage { intervals, is_total: own.share() >= NEARLY_ALL, is_over: false, version: Some(version) })
+    let version = of(suspects).filter(|own| own.tally.failures > 0).filter_map(|own| own.version).max();
+    Some((explained, Outage { intervals, is_total: own.share() >= NEARLY_ALL, is_over: false, version }))
 }
 
 /// Returns the most suspicious period from an interval on, if that is significant. `usual` has the earlier attempts.

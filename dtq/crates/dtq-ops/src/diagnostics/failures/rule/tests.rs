@@ -52,6 +52,8 @@ fn the_rule_decides_these_cases() {
         ("a version that breaks the task", "4/100x50 v1:10/10", "v1"),
         ("a version that breaks some calls", "4/100x50 v1:30/100x5", "v1"),
         ("a canary that breaks the task", "4/100x50 4/100+v1:2/2x5", "v1"),
+        ("a fix that works", "4/100x50 v1:50/50 v2:1/20", "v1"),
+        ("a fix that does not work", "4/100x50 v1:50/50 v2:5/5", "v2"),
         ("a version that fails less", "8/200 v1:1/4 v1:4/496", "calm"),
         ("an old version that fails more", "20/100x50 v1:0/100x50", "calm"),
         ("an outage after a version has worked", "4/100x50 v1:0/10 v1:20/20", "failing 51..52"),
