@@ -1,5 +1,7 @@
 //! Sends a signal to a task that a person or a remote caller has named.
 
+use std::sync::LazyLock;
+
 use dtq_core::types::{Record, stored_secrets};
 use dtq_runtime::client::Client;
 use dtq_runtime::registry::Registry;
@@ -7,6 +9,9 @@ use dtq_runtime::registry::definition::Definition;
 use dtq_runtime::workflow::runtime::{Host, Runtime};
 use dtq_runtime::workflow::{Signal, SignalError};
 use serde_json::value::RawValue;
+
+/// All replays share one runtime, which limits their threads, and remembers the functions that hang.
+static RUNTIME: LazyLock<Option<Runtime>> = LazyLock::new(|| Runtime::new(0, Host::Check).ok());
 
 /// Parses the value of a signal that a person has typed. `example` is how they must type a string.
 pub(crate) fn parse_value(text: &str, example: &str) -> Result<Box<RawValue>, String> {
@@ -31,14 +36,14 @@ pub(crate) async fn send(
         stored_secrets::reject(value.get().as_bytes())
             .map_err(|detail| SignalError::invalid(name.to_owned(), detail))?;
     }
+    let function = registry.and_then(|registry| registry.get(&task.task));
     // Only the function knows the type, so this replays it. If that fails, a worker decides.
-    if let Some(function) = registry.and_then(|registry| registry.get(&task.task))
-        && !task.status.is_terminal()
-        && let Ok(runtime) = Runtime::new(0, Host::Check)
-        && let Some(mut history) = client.export_history(&task.id).await?
+    if let Some(function) = function.filter(|_| task.waits_for.as_ref().is_some_and(|waits| waits.contains(name)))
+        && let Some(runtime) = &*RUNTIME
+        && let Ok(Some(mut history)) = client.export_history(&task.id).await
     {
         history.add_signal(name.to_owned(), value.unwrap_or(RawValue::NULL).to_owned());
-        let forecast = client.scope(function.replay(history, &runtime)).await;
+        let forecast = client.scope(function.replay(history, runtime)).await;
         if forecast.is_ok_and(|forecast| forecast.skips_latest_signal) {
             let detail = "its value does not have the type that the workflow waits for".to_owned();
             return Err(SignalError::invalid(name.to_owned(), detail));
