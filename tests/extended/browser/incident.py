@@ -126,8 +126,8 @@ def after_the_rollback_the_dead_letters_are_requeued(shop):
     for width in (390, 1440):
         page = shop.open("failures", width=width)
         page.get_by_role("link", name=re.compile(r"Requeue \d")).first.click()
-        expect(page.locator("h1")).to_contain_text("This applies to")
-        letters = page.locator("h1").inner_text().split()[3]
+        expect(page.locator("h1")).to_contain_text("?")
+        letters = page.locator("h1").inner_text().split()[1]
         check_layout(page)
         confirm(page, "rolled back")
         expect(page.locator("h1")).to_have_text(f"{letters} requeued.")

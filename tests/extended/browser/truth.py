@@ -12,7 +12,7 @@ def a_bulk_action_counts_the_filter_that_is_only_typed(dashboard: Dashboard) -> 
     page = dashboard.open("tasks")
     page.get_by_label("Filter").fill("group:target")
     page.get_by_role("button", name="Cancel all").click()
-    expect(page.locator("h1")).to_have_text("This applies to 7 tasks.")
+    expect(page.locator("h1")).to_have_text("Cancel 7 tasks?")
     expect(page.locator("main code")).to_contain_text("group:target")
     check_layout(page)
     page.locator("[name=reason]").fill("sent by hand")
@@ -22,8 +22,18 @@ def a_bulk_action_counts_the_filter_that_is_only_typed(dashboard: Dashboard) -> 
     page.goto("tasks")
     page.get_by_label("Filter").fill("group:target status:queued")
     page.get_by_label("Filter").press("Enter")
-    expect(page.locator("main")).to_contain_text("No tasks")
+    expect(page.locator("main")).to_contain_text("No task matches")
     expect(page.get_by_role("button", name="Cancel all")).to_have_count(0)
+
+
+def a_refused_form_is_on_the_screen(dashboard: Dashboard) -> None:
+    page = dashboard.open("queue?name=default")
+    page.locator("summary", has_text="Queue limits").click()
+    page.locator("details[open] [name=concurrency]").fill("abc")
+    page.locator("details[open] [name=reason]").fill("a test")
+    page.get_by_role("button", name="Change limits").click()
+    expect(page.get_by_role("alert")).to_be_in_viewport()
+    expect(page.locator("details[open] [name=concurrency]")).to_have_value("abc")
 
 
 def an_inline_step_shows_its_outcome(dashboard: Dashboard) -> None:
@@ -52,6 +62,7 @@ def a_page_that_stands_still_never_looks_calm(dashboard: Dashboard) -> None:
 with chromium() as browser:
     served = Dashboard(browser, PORT)
     a_bulk_action_counts_the_filter_that_is_only_typed(served)
+    a_refused_form_is_on_the_screen(served)
     an_inline_step_shows_its_outcome(served)
     a_page_that_stands_still_never_looks_calm(served)
     assert not served.errors, served.errors

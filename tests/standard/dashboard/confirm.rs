@@ -12,8 +12,10 @@ async fn fill(w: &World) {
 async fn the_preview_counts_the_visible_filter(w: &World) {
     fill(w).await;
     let preview = open(w, "/tasks").await.preview("Cancel all", &[("q", "group:target")]).await.unwrap();
-    assert_eq!(preview.has("Tasks", "7 in default").shows("group:target").headline(), "This applies to 7 tasks.");
-    assert_eq!(w.stats().await.queued, 161);
+    assert_eq!(preview.has("Tasks", "7 in default").shows("group:target").headline(), "Cancel 7 tasks?");
+    assert!(preview.follow("Back").await.html.contains("value=\"group:target\""));
+    let by_name = open(w, "/tasks").await.preview("Cancel all", &[("q", "target")]).await.unwrap();
+    assert_eq!((by_name.headline(), w.stats().await.queued), (preview.headline(), 161));
 
     w.advance(MINUTE);
     w.enqueue(task("a").group("target")).await;
@@ -37,7 +39,7 @@ async fn a_change_counts_only_the_tasks_that_accept_it(w: &World) {
     w.enqueue(task("a").ttl(MINUTE)).await;
     let page = open(w, "/tasks").await;
     let preview = page.preview("Change all", &[("delay", "1h")]).await.unwrap();
-    assert_eq!(preview.has("delay", "1h").has("Left out", "1 ").headline(), "This applies to 2 tasks.");
+    assert_eq!(preview.has("delay", "1h").has("Left out", "1 ").headline(), "Change 2 tasks?");
     let refused = page.preview("Change all", &[("priority", "high")]).await.unwrap();
     assert!(refused.status == 422 && refused.html.contains("value=\"high\""), "{}", refused.html);
 }

@@ -35,7 +35,7 @@ async fn a_task_is_requeued_with_every_digit_of_another_payload(w: &World) {
         .shows("1e-320")
         .shows("ann requeued 1 task in default: “corrected”");
     assert_eq!(w.record(&id).await.payload, payload);
-    page.press("Requeue", &[]).await.shows("nothing changed: its status is queued");
+    page.press("Requeue", &[]).await.shows("Nothing was changed: its status is queued");
     ready.press("Cancel task", &[("reason", "ordered twice")]).await.shows("a was cancelled.").shows("ordered twice");
 }
 

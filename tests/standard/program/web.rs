@@ -141,6 +141,8 @@ async fn a_session_works_on_a_full_store_expires_and_needs_the_store() {
 
     server.kill().unwrap();
     assert_eq!(status(&cookie).await, 503);
+    let form = http::send(&address, "POST /act", &[&cookie], "action=pause&queue=default&reason=typed").await;
+    assert!(form.text.contains("Nothing was changed.") && form.text.contains("value=\"typed\""), "{form:?}");
     let logged_out = http::send(&address, "POST /logout", &[&cookie], "").await;
     assert!(logged_out.status == 503 && logged_out.head.contains("dtq_session=;"), "{logged_out:?}");
 }

@@ -4,6 +4,7 @@ pub(crate) mod attempts;
 pub(crate) mod autoscaling;
 pub(crate) mod events;
 pub(crate) mod groups;
+pub(crate) mod keys;
 pub(crate) mod overview;
 pub(crate) mod queues;
 pub(crate) mod signals;

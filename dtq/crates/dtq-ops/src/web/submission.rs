@@ -15,17 +15,9 @@ use dtq_runtime::client::{Client, EnqueueError, Handle};
 use dtq_runtime::registry::definition::Definition;
 use serde_json::Value;
 
+use crate::common::keys::TOKEN_PREFIX;
 use crate::common::overview::read_each;
 use crate::views::EnqueuedView;
-
-/// The start of an idempotency key that is made from a token.
-const TOKEN_PREFIX: &str = "http-token:";
-
-/// Returns a key without the namespace of its submitter, or `None` if it was only made from a token.
-pub(super) fn own_key(key: &str) -> Option<&str> {
-    let key = key.strip_prefix(RESERVED_KEY_PREFIX).and_then(|rest| rest.split_once(':')).map_or(key, |(_, key)| key);
-    (!key.starts_with(TOKEN_PREFIX)).then_some(key)
-}
 
 /// How long a token is remembered after the end of its task.
 const TOKEN_RETENTION: Duration = Duration::from_secs(300);

@@ -11,6 +11,7 @@ use crate::cli::filter::FilterArgs;
 use crate::cli::output::{Cell, Table, ago, name_column, note, relative, text_column};
 use crate::cli::progress::with_progress;
 use crate::cli::session::Session;
+use crate::common::keys::own_key;
 use crate::common::unknown_tasks;
 use crate::text::phrases::group_name;
 use crate::views;
@@ -99,7 +100,7 @@ fn table(tasks: &[TaskSummary], now: Timestamp, lacks_worker: impl Fn(&TaskSumma
         table.row([
             (&task.id).into(),
             (&task.task).into(),
-            task.key().unwrap_or_default().into(),
+            task.key().and_then(own_key).unwrap_or_default().into(),
             task.group.as_deref().map(group_name).unwrap_or_default().into(),
             Cell::styled(task.status, style(task.status)),
             attempts(task).into(),

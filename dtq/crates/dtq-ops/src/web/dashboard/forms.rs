@@ -67,6 +67,7 @@ impl Field {
                 label {
                     (label)
                     input name=(name) value=(value) placeholder=[placeholder] required[*is_required] list=[&list]
+                        pattern=[is_required.then_some(r".*\S.*")]
                         autocomplete="off" autocapitalize="off";
                 }
             }
@@ -92,9 +93,9 @@ impl<'a> Form<'a> {
         Self { visit, path: "act", id: None, class: "button", back: visit.here.clone(), fields: Vec::new() }
     }
 
-    /// Begins the form that confirms a bulk action. It leads back to the page on which that has begun.
+    /// Begins the form that confirms a bulk action.
     pub(super) fn bulk(visit: &'a Visit) -> Self {
-        Self { path: "bulk", back: visit.fields.back(), ..Self::new(visit) }
+        Self { path: "bulk", ..Self::new(visit) }
     }
 
     pub(super) fn with(mut self, field: Field) -> Self {

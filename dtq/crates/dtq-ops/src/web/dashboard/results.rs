@@ -61,7 +61,7 @@ impl Refusal {
         // A bulk action that has a cursor has already applied its first parts.
         let is_certain = error.status().is_client_error() && fields.get("after").is_none();
         let effect = if is_certain { "Nothing was changed" } else { "The action may be incomplete" };
-        let detail = error.detail().trim_end_matches("; nothing was changed");
+        let detail = error.detail().trim_end_matches("; nothing was changed").trim_start_matches("nothing changed: ");
         Self { message: format!("{effect}: {detail}"), fields, is_shown: AtomicBool::new(false) }
     }
 

@@ -59,6 +59,12 @@ impl FromRequest<Arc<Site>> for Visit {
             };
             page.render(site, None).into_response()
         };
+        let read_form = async |body| {
+            reject_query(&request)?;
+            let form = axum::body::to_bytes(body, MAX_FORM).await;
+            form.map(|form| Fields::read(&form))
+                .map_err(|error| HttpError::invalid(format!("the form cannot be read: {error}")))
+        };
         let access = match site.authenticator.authenticate(&request) {
             Ok(access) => access,
             Err(_) if site.authenticator.has_keys() => match site.session_access(&request).await {
@@ -70,17 +76,16 @@ impl FromRequest<Arc<Site>> for Visit {
                 }
                 Ok(None) => return Err(Redirect::to(&link("login", [("back", here.as_str())])).into_response()),
                 // The visitor is still unknown, and so may not see the details of an error.
-                Err(error) => return Err(store_error(error, Role::Read, is_form.then_some(&fields))),
+                Err(error) => {
+                    let form = if is_form { read_form(body).await.ok() } else { None };
+                    return Err(store_error(error, Role::Read, form.as_ref()));
+                }
             },
             Err(error) => return Err(refuse(error)),
         };
         access.require(if is_form { &[Role::Operate] } else { Role::READERS }).map_err(refuse)?;
         if is_form {
-            reject_query(&request).map_err(refuse)?;
-            let form = axum::body::to_bytes(body, MAX_FORM).await;
-            fields = Fields::read(
-                &form.map_err(|error| refuse(HttpError::invalid(format!("the form cannot be read: {error}"))))?,
-            );
+            fields = read_form(body).await.map_err(refuse)?;
             here = fields.back();
         }
         // An action must not wait for the search for problems.

@@ -70,6 +70,9 @@ const keepFresh = () => setTimeout(() => refreshOrReport().then(keepFresh), docu
 keepFresh();
 document.addEventListener("visibilitychange", () => document.hidden || refreshOrReport());
 
+// A refused form may be far down its page.
+find("details[open] [role=alert]")?.closest("form").scrollIntoView({ block: "center" });
+
 // The result of an action is shown once, and not after a reload.
 if (find("#result") && find("main[data-live]")) {
   const address = new URL(location.href);

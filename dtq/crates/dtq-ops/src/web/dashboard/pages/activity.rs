@@ -28,12 +28,15 @@ const ROWS: usize = 30;
 /// The number of entries that are read from the audit logs of all queues together, for each page.
 const MAX_AUDIT_ENTRIES: usize = 3000;
 
+/// Each page also reads the entries of the later ones.
+const MAX_PAGES: usize = 10;
+
 /// After this time without a visitor, the list of events starts again.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {
     let queues: Vec<_> = visit.overview().queues.iter().map(|queue| queue.name.clone()).collect();
-    let page = visit.fields.optional::<u8>("page")?.map_or(0, usize::from);
+    let page = visit.fields.optional::<u8>("page")?.map_or(0, usize::from).min(MAX_PAGES - 1);
     let entries = merged_actions(&visit, &queues, page + 1).await;
     let headline = match entries.as_ref().map(|(entries, _)| entries.first()) {
         Ok(Some(last)) => format!("The last manual action was at {}.", minute(last.at, visit.now())),
@@ -46,7 +49,10 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
             (action_table(&visit, entries.chunks(ROWS).nth(page).unwrap_or_default()))
             p.more.pages {
                 @if page > 0 { a href=(link(page - 1)) { "Later" } }
-                @if is_partial || entries.len() > (page + 1) * ROWS { a href=(link(page + 1)) { "Earlier" } }
+                @if is_partial || entries.len() > (page + 1) * ROWS {
+                    @if page + 1 < MAX_PAGES { a href=(link(page + 1)) { "Earlier" } }
+                    @else { "The " code { "audit" } " command shows earlier actions." }
+                }
             }
         }
     });

@@ -9,6 +9,7 @@ use dtq_runtime::admin::bulk::{Action, Preview, skipped_by_reason};
 use dtq_runtime::client::named_options::{OfChange, OptionSet};
 use maud::{Markup, html};
 
+use super::search;
 use crate::diagnostics::finding::Level;
 use crate::text::phrases::{count, list, number, time_of_day};
 use crate::web::Role;
@@ -16,7 +17,7 @@ use crate::web::dashboard::bulk;
 use crate::web::dashboard::fields::{parse_filter, tasks_link};
 use crate::web::dashboard::forms::{Field, Form, change_fields};
 use crate::web::dashboard::layout::Page;
-use crate::web::dashboard::parts::{fact, head, long_fact};
+use crate::web::dashboard::parts::{fact, head, long_fact, prose};
 use crate::web::dashboard::visit::Visit;
 use crate::web::errors::HttpError;
 
@@ -29,21 +30,43 @@ const MAX_UNNAMED: u64 = 1000;
 
 pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {
     visit.access.require(&[Role::Operate])?;
-    let mut filter = parse_filter(visit.fields.text("q"))?;
+    // The Tasks page sends the text in its filter field, which it keeps, and which means the same as in its search.
+    let text = visit.fields.text("q");
+    let text = search::of_group(&visit, text).await?.unwrap_or_else(|| text.to_owned());
+    let back = visit.fields.get("back").map_or_else(|| tasks_link(&text), |_| visit.fields.back());
+    let page = |headline: &str, facts, form| {
+        let main = html! { (head(Level::Ok, headline, facts, html! { a.button href=(back) { "Back" } })) (form) };
+        Page { is_live: false, ..Page::new("", headline, main) }
+    };
+    let mut filter = match parse_filter(&text) {
+        Ok(filter) => filter,
+        Err(error) => {
+            let page = page("The filter is not valid.", long_fact("Error", prose(error.detail())), html! {});
+            return Ok(Page { status: error.status(), ..page });
+        }
+    };
     let options = Vec::from_iter(OfChange::all().map(|option| (option.name, visit.fields.text(option.name))));
     let options = Vec::from_iter(options.into_iter().filter(|(_, value)| !value.is_empty()));
     let is_change = visit.fields.text("action") == "change";
-    let action = match visit.fields.action(&visit.client()) {
-        _ if is_change && options.is_empty() => return Ok(ask_for_options(&visit, &filter, None)),
-        Err(error) if is_change => return Ok(ask_for_options(&visit, &filter, Some(&error))),
-        action => action?,
-    };
-
-    let statuses = statuses_for(action, &filter);
-    let back = html! { a.button href=(visit.fields.back()) { "Back" } };
+    let action = visit.fields.action(&visit.client());
+    let unchanged = Action::Change(CheckedChanges::default());
+    let statuses = statuses_for(if is_change { unchanged } else { visit.fields.action(&visit.client())? }, &filter);
+    let described = long_fact("Filter", html! { code { (filter) } });
+    // The tasks that a change applies to depend on its options, so it asks for those first.
+    if is_change && !statuses.is_empty() && (options.is_empty() || action.is_err()) {
+        let is_submitted = visit.fields.get("priority").is_some();
+        let error = match action {
+            _ if options.is_empty() => is_submitted.then(|| HttpError::invalid("fill in at least one field")),
+            action => action.err(),
+        };
+        let page = page("What should change?", described, options_form(&visit, error.as_ref()));
+        return Ok(Page { status: error.map_or(page.status, |error| error.status()), ..page });
+    }
+    let action = action.unwrap_or(unchanged);
+    let nothing = format!("No task would be {}.", action.past_participle());
     if statuses.is_empty() {
-        let facts = html! { (long_fact("Filter", html! { code { (filter) } })) };
-        return Ok(page(&format!("No task would be {}.", action.past_participle()), facts, back, html! {}));
+        let suitable = Vec::from_iter(action.statuses().iter().map(ToString::to_string));
+        return Ok(page(&nothing, html! { (described) (long_fact("Applies to", list(&suitable))) }, html! {}));
     }
     filter.status = statuses;
     let _permit = visit.site.search_permits.try_acquire(&visit.access)?;
@@ -63,10 +86,10 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
         (details(action, &preview))
     };
     if total == 0 && !preview.is_partial && preview.skipped.discarded == 0 && preview.skipped.refused.is_empty() {
-        return Ok(page(&format!("No task would be {}.", action.past_participle()), facts, back, html! {}));
+        return Ok(page(&nothing, facts, html! {}));
     }
 
-    let mut form = Form::bulk(&visit).hidden("filter", &filter).hidden("as_of", as_of.as_millis());
+    let mut form = Form::bulk(&visit).leading_to(&back).hidden("filter", &filter).hidden("as_of", as_of.as_millis());
     for (name, value) in options {
         form = form.hidden(name, value);
     }
@@ -75,8 +98,8 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
         let word = if queues.is_empty() { "all queues" } else { &queues };
         form = form.hidden("word", word).with(Field::new(format!("Type “{word}” to confirm"), "confirm").required());
     }
-    let headline = format!("This applies to {tasks}.");
-    Ok(page(&headline, facts, back, form.confirmation(action.name(), &format!("{} {tasks}", verb(action)))))
+    let label = format!("{} {tasks}", verb(action));
+    Ok(page(&format!("{label}?"), facts, form.confirmation(action.name(), &label)))
 }
 
 /// Returns the statuses of a filter to which an action applies. Cancelled, expired and failed tasks are requeued only
@@ -108,6 +131,7 @@ fn details(action: Action, preview: &Preview) -> Markup {
     let effect = match action {
         Action::RunNow => "They lose their delay or their backoff. If one fails again, it uses up an attempt.",
         Action::Change(_) => "They keep their ids. Queued tasks go to the end of their priority.",
+        Action::Discard => "They leave the list of dead letters. You can still requeue each by its id.",
         Action::Purge | Action::PurgeBacklog => "Their records are deleted, which cannot be undone.",
         _ => "",
     };
@@ -128,31 +152,15 @@ fn details(action: Action, preview: &Preview) -> Markup {
     }
 }
 
-/// The tasks that a change applies to depend on its options, so it asks for those first.
-fn ask_for_options(visit: &Visit, filter: &TaskFilter, error: Option<&HttpError>) -> Page {
-    let backlog = statuses_for(Action::Change(CheckedChanges::default()), filter);
-    let form = html! {
+fn options_form(visit: &Visit, error: Option<&HttpError>) -> Markup {
+    let kept = visit.fields.iter().filter(|(name, _)| ["q", "as_of", "back"].contains(name));
+    html! {
         form.confirm action="confirm" {
-            @if let Some(error) = error { p.bad role="alert" { (error.detail()) } }
-            @for name in ["q", "as_of", "back"] { input type="hidden" name=(name) value=(visit.fields.text(name)); }
+            p { "Leave a field empty to keep its value." }
+            @if let Some(error) = error { p.bad role="alert" { (prose(error.detail())) } }
+            @for (name, value) in kept { input type="hidden" name=(name) value=(value); }
             @for field in change_fields() { (field.render(Some(&visit.fields))) }
             button.primary name="action" value="change" { "Count the tasks" }
         }
-    };
-    let facts = html! {
-        (long_fact("Filter", html! { code { (filter) } }))
-        (long_fact("Note", "Leave a field empty to keep its value."))
-    };
-    let back = html! { a.button href=(visit.fields.back()) { "Back" } };
-    let form = if backlog.is_empty() {
-        html! { p.more { "Only waiting tasks can be changed." } }
-    } else {
-        form
-    };
-    let page = page("What should change?", facts, back, form);
-    Page { status: error.map_or(page.status, HttpError::status), ..page }
-}
-
-fn page(headline: &str, facts: Markup, buttons: Markup, form: Markup) -> Page {
-    Page { is_live: false, ..Page::new("", headline, html! { (head(Level::Ok, headline, facts, buttons)) (form) }) }
+    }
 }

@@ -50,7 +50,7 @@ async fn with_key(visit: &Visit, text: &str) -> Result<Vec<TaskId>, HttpError> {
 }
 
 /// Returns the filter for a group with this name, if it has a task.
-async fn of_group(visit: &Visit, text: &str) -> Result<Option<String>, HttpError> {
+pub(super) async fn of_group(visit: &Visit, text: &str) -> Result<Option<String>, HttpError> {
     if is_filter(text) || text.len() > MAX_KEY_LEN {
         return Ok(None);
     }

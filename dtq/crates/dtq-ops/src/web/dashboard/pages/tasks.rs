@@ -11,6 +11,7 @@ use dtq_runtime::admin::{TaskFilter, TaskPage};
 use maud::{Markup, html};
 
 use super::confirm::statuses_for;
+use crate::common::keys::own_key;
 use crate::common::overview::QueueState;
 use crate::text::phrases::{group_name, minute, number};
 use crate::web::dashboard::fields::{parse_filter, queue_link, task_link, tasks_link};
@@ -19,10 +20,10 @@ use crate::web::dashboard::layout::Page;
 use crate::web::dashboard::parts::{Cell, excerpt, heads, prose, status};
 use crate::web::dashboard::visit::Visit;
 use crate::web::errors::HttpError;
-use crate::web::submission::own_key;
 use crate::web::visibility::values;
 
 const ROWS: usize = 50;
+const FEW_QUEUES: usize = 16;
 
 /// The filter of the page when the visitor has not given one.
 const DEFAULT_FILTER: &str = "status:unfinished,dead_lettered";
@@ -84,6 +85,8 @@ async fn list(visit: &Visit, filter: &TaskFilter) -> Result<TaskPage, HttpError>
 
     let tasks =
         visit.client().tasks_matching(build!(TaskFilter { queue: counts.keys().cloned().collect(), ..filter.clone() }));
+    // The counts are a few seconds old, so they could hide a new task. With many queues, they save most calls.
+    let counts = if counts.len() > FEW_QUEUES { counts } else { HashMap::new() };
     let scan = Scan::start(&tasks, None).await?.with_counts(counts).latest_finished_first();
     let mut page = scan.resume(visit.fields.get("after"))?.page(ROWS).await?;
     page.tasks = values::summaries(page.tasks, visit.access.role());
@@ -98,7 +101,6 @@ fn filter_form(visit: &Visit, rest: Markup) -> Markup {
             form #filtering action="search" {
                 button hidden { "Search" }
                 input type="hidden" name="as_of" value=(visit.now().as_millis());
-                input type="hidden" name="back" value=(visit.here);
                 input #filter name="q" value=(filter_text(visit)) autocomplete="off" autocapitalize="off"
                     placeholder="For example: queue:high status:running task:charge enqueued_before:1h";
             }
@@ -144,14 +146,17 @@ fn buttons(visit: &Visit, filter: &TaskFilter, page: &TaskPage) -> Markup {
     }
 }
 
-/// Returns the numbers of tasks by status. Each is a link that narrows the filter.
+/// Returns a link for each status, which narrows the filter. It has a number unless the filter has further conditions.
 fn counts(visit: &Visit, filter: &TaskFilter) -> Markup {
     let link = |status| tasks_link(&build!(TaskFilter { status: vec![status], ..filter.clone() }).to_string());
     html! {
-        span { @if filter.queue.is_empty() { "In all queues" } @else { "In these queues" } }
+        span { @if has_conditions(filter) { "Only" } @else if filter.queue.is_empty() { "In all queues" } @else { "In these queues" } }
         p {
             @for counted in COUNTED {
-                a href=(link(counted)) { (status(counted)) " " (number(total(visit, filter, &[counted]))) }
+                a href=(link(counted)) {
+                    (status(counted))
+                    @if !has_conditions(filter) { " " (number(total(visit, filter, &[counted]))) }
+                }
             }
             @for finished in [Status::Succeeded, Status::Cancelled] { a href=(link(finished)) { (status(finished)) } }
         }
@@ -186,6 +191,11 @@ fn footer(visit: &Visit, filter: &TaskFilter, page: &TaskPage) -> Markup {
                 Some(next) => a href=(visit.link_with(&[("after", next)])) { "Next " (ROWS) },
                 None if page.tasks.is_empty() => { "No task matches " code { (filter) } },
                 None => {},
+            }
+            // The search for a group's name may have ended early.
+            @if let Some(text) = filter.search.clone().filter(|_| page.tasks.is_empty() && filter.group.is_none()) {
+                @let of_group = build!(TaskFilter { search: None, group: Some(text), ..filter.clone() });
+                " " a href=(tasks_link(&of_group.to_string())) { "Look for a group with this name" }
             }
         }
     }
