@@ -59,7 +59,7 @@ pub(super) struct Invocation {
     /// The fingerprint of each argument without secrets. For many tasks, it covers the argument in all of them.
     args: BTreeMap<String, u64>,
     /// The fingerprint of each argument with secrets. A short secret could be guessed from its hash, so these are
-    /// stored as a secret: see [`Recorded::secrets`](super::journal::Recorded::secrets).
+    /// stored as a secret: see [`Recorded::secrets`](super::entries::Recorded::secrets).
     #[serde(skip)]
     pub(super) secret_args: BTreeMap<String, u64>,
     /// The fingerprint of the options, which a deployment may change.

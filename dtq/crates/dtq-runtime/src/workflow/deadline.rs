@@ -13,7 +13,8 @@ use dtq_core::store::{Store, StoreError};
 use dtq_core::types::{Delivery, Record, StepDeadline, TaskId, Timestamp};
 
 use super::descendants::read_journal;
-use super::journal::{Journal, Number};
+use super::entries::Number;
+use super::journal::Journal;
 
 /// Why a step is cancelled.
 pub(crate) const REASON: &str = "the timeout of its workflow has passed";

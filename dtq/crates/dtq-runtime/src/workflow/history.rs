@@ -8,9 +8,11 @@ use dtq_core::types::stored_secrets::redacted_text;
 use dtq_core::types::{Attempt, Status, TaskId, Timestamp};
 use serde::Serialize;
 
+use super::command_tasks::CommandTasks;
 use super::commands::{Command, Invocation, Role};
+use super::entries::{Number, Received, Recorded};
 use super::errors::StepError;
-use super::journal::{Cancellation, CommandTasks, Journal, Number, Received, Recorded};
+use super::journal::{Cancellation, Journal};
 use super::outline::Outline;
 use super::saga::{Cleanup, CleanupRun, CleanupState, Obstacle};
 use crate::client::Client;

@@ -6,9 +6,11 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use dtq_core::types::Timestamp;
 
+use super::command_tasks::CommandTasks;
 use super::commands::{Command, Length};
+use super::entries::{Number, Position, Received, Recorded};
 use super::futures::FutureId;
-use super::journal::{CommandTasks, Journal, Number, Position, Received, Recorded};
+use super::journal::Journal;
 
 /// A command whose future has neither completed nor been dropped.
 pub(super) struct Open {

@@ -11,7 +11,8 @@
 //! | file | contains |
 //! |---|---|
 //! | `commands.rs` | commands, and how replayed ones are matched with recorded ones |
-//! | `journal.rs` | what workers write to a history, and the state that a history adds up to |
+//! | `entries.rs` | what workers write to a history |
+//! | `journal.rs`, `command_tasks.rs` | the state that a history adds up to |
 //! | `futures.rs`, `function.rs` | the futures of a [`Flow`], and the polling of the function |
 //! | `execution/` | one execution of the function: replays recorded activations and adds new ones |
 //! | `step.rs`, `saga.rs` | how a function declares compensations and pivots, and which of them apply |
@@ -22,15 +23,17 @@
 //! | `outline.rs` | reads a history without keeping its large values |
 //! | `descendants.rs` | searches the histories of child workflows |
 //! | `runtime.rs` | the threads and the cached executions of a worker |
-//! | `attempt.rs` | one attempt: reads the history, runs an execution, and stores its progress |
+//! | `attempt/` | one attempt: reads the history, runs an execution, and stores its progress |
 //! | `signals.rs`, `by_key.rs`, `history.rs`, `export.rs` | what clients do with workflows |
 
 pub mod attempt;
 mod by_key;
+mod command_tasks;
 mod commands;
 pub(crate) mod deadline;
 mod descendants;
 mod determinism;
+mod entries;
 mod errors;
 mod execution;
 mod export;
@@ -57,6 +60,7 @@ use bytes::Bytes;
 use commands::{Command, Invocation, Timer};
 use dtq_core::internal::lock;
 use dtq_core::types::{Delay, Metadata, NewTask, TaskId, Timestamp};
+pub(crate) use entries::first_number;
 use errors::Stop;
 pub use errors::{ReplayError, SignalError, StepError};
 pub(crate) use export::Forecast;
@@ -65,7 +69,6 @@ pub use futures::FlowFuture;
 use futures::{Issued, Read, Shared};
 use futures_util::future::{Either, FutureExt, select};
 pub use history::{HistoryEvent, HistoryEventKind, HistoryEventState, WorkflowHistory};
-pub(crate) use journal::first_number;
 use serde::de::DeserializeOwned;
 pub use signals::{Signal, SignalCall};
 use step::CleanupCalls;

@@ -9,8 +9,8 @@ use dtq_core::store::{History, HistoryCursor, HistoryEntry, Store, StoreError};
 use dtq_core::types::{Status, TaskId};
 use serde_json::value::{RawValue, to_raw_value};
 
+use super::entries::Entry;
 use super::inline::events::InlineEvent;
-use super::journal::Entry;
 
 /// The size up to which a value is kept, in bytes.
 const MAX_KEPT: usize = 256;

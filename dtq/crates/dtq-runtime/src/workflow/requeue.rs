@@ -13,11 +13,13 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use super::command_tasks::CommandTasks;
 use super::commands::Command;
+use super::entries::{Activation, Entry, Number, Recorded, Reopening};
 use super::errors::Stop;
 use super::execution::Execution;
 use super::function::Program;
-use super::journal::{Activation, CommandTasks, Entry, Journal, Number, Recorded, Reopening, Requeue};
+use super::journal::{Journal, Requeue};
 use super::saga::Ending;
 
 /// The failures that a requeue takes back in a journal that has not been replayed.

@@ -15,8 +15,10 @@ use std::collections::BTreeSet;
 use dtq_core::store::{ActionOutcome, RequeueMode, Store, StoreError};
 use dtq_core::types::{Record, Status, TaskId};
 
+use super::command_tasks::CommandTasks;
 use super::descendants::{self, Descendant, read_journal};
-use super::journal::{CommandTasks, Journal, Recorded};
+use super::entries::Recorded;
+use super::journal::Journal;
 use super::requeue::{Rewind, started_from};
 use super::saga::Ending;
 use crate::client::Client;

@@ -22,9 +22,11 @@ use dtq_core::types::{Status, TaskId, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use super::command_tasks::result_of;
 use super::commands::{Command, Role};
+use super::entries::{Number, Received, Recorded};
 use super::errors::StepError;
-use super::journal::{Journal, Number, Received, Recorded, result_of};
+use super::journal::Journal;
 
 /// How a workflow ends after its cleanups. Once it is recorded, the function is not activated again.
 #[derive(Debug, Clone, Serialize, Deserialize)]

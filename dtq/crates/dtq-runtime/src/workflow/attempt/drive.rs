@@ -10,8 +10,9 @@ use super::{Abort, Attempt, suspend};
 use crate::client::Client;
 use crate::handler::inline::InlineCall;
 use crate::task::outcome::AttemptOutcome;
+use crate::workflow::entries::{Entry, Progress};
 use crate::workflow::execution::{Execution, Next};
-use crate::workflow::journal::{Entry, Journal, Progress};
+use crate::workflow::journal::Journal;
 
 /// How often an attempt with running inline steps reads the history, while anything else can resume the function.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

@@ -21,11 +21,13 @@ use dtq_core::store::{
 };
 use dtq_core::types::{ErrorKind, Failure, Lease, NewTask, Record, Timestamp};
 
+use super::command_tasks::CommandTasks;
+use super::entries::{Entry, Number, Progress};
 use super::errors::Stop;
 use super::execution::{Execution, KeyedCall, Next};
 use super::function::{EntryPoint, Program};
 use super::inline::InlineSteps;
-use super::journal::{CommandTasks, Entry, Journal, Number, Progress, Requeue};
+use super::journal::{Journal, Requeue};
 use super::runtime::Runtime;
 use super::saga::Ending;
 use super::{deadline, descendants, requeue};

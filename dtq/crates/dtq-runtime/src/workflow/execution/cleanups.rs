@@ -9,10 +9,11 @@ use super::ending::without_retry;
 use super::output::Pending;
 use super::{Execution, Next};
 use crate::task::outcome::AttemptOutcome;
+use crate::workflow::command_tasks::CommandTasks;
 use crate::workflow::commands::{Command, Invocation};
+use crate::workflow::entries::{Number, Recorded};
 use crate::workflow::errors::{StepError, Stop};
 use crate::workflow::futures::{Issued, check_cleanup};
-use crate::workflow::journal::{CommandTasks, Number, Recorded};
 use crate::workflow::saga::{Cleanup, Ending, list};
 use crate::workflow::step::CleanupCalls;
 

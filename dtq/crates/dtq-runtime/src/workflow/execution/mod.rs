@@ -25,10 +25,11 @@ use output::Pending;
 
 use super::commands::{Command, call_fingerprint};
 use super::determinism;
+use super::entries::{Activation, Number, Position, Progress, Received, Recorded};
 use super::errors::Stop;
 use super::function::{self, Function, Program};
 use super::futures::{FutureId, Issued, Phase, Value};
-use super::journal::{Activation, Journal, Number, Position, Progress, Received, Recorded};
+use super::journal::Journal;
 use super::mailbox::{Mailbox, Open};
 use super::saga::Ending;
 use super::step::CleanupCalls;
@@ -334,7 +335,7 @@ impl Execution {
         let value = match (&open.recorded.command, received.signal) {
             (Command::Step(invocation), _) => {
                 let ends = self.journal.tasks.get(&received.command)?.ends.values();
-                Value::Steps(ends.map(|end| super::journal::output_of(&invocation.task, end)).collect())
+                Value::Steps(ends.map(|end| super::command_tasks::output_of(&invocation.task, end)).collect())
             }
             (_, Some(position)) => Value::Signal(self.journal.signals.get(&position)?.value.clone()),
             (_, None) => Value::Unit,

@@ -8,9 +8,11 @@ use dtq_core::store::BATCH;
 use dtq_core::types::{NewTask, StepKind, Timestamp, WorkflowStep};
 
 use super::Execution;
+use crate::workflow::command_tasks::CommandTasks;
+use crate::workflow::entries::{Number, Progress};
 use crate::workflow::futures::Issued;
 use crate::workflow::inline::events::{InlineEntry, Key};
-use crate::workflow::journal::{CommandTasks, Journal, Number, Progress};
+use crate::workflow::journal::Journal;
 use crate::workflow::mailbox::Open;
 
 /// A batch of tasks to enqueue ends once their arguments have this many bytes.

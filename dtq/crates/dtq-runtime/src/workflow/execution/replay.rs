@@ -13,9 +13,9 @@ use dtq_core::types::Timestamp;
 
 use super::{Execution, OfferOutcome};
 use crate::workflow::commands::{Command, Invocation, Matching};
+use crate::workflow::entries::{Activation, Recorded};
 use crate::workflow::errors::Stop;
 use crate::workflow::futures::{Issued, Phase};
-use crate::workflow::journal::{Activation, Recorded};
 
 const PATCH_REMEDY: &str = "deploy the previous version, or guard the change with `flow.patched(..)`; if the code has \
                             not changed, it is not deterministic, for example because a helper function uses \

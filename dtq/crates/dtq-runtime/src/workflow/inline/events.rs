@@ -7,7 +7,7 @@ use dtq_core::types::{Attempt, ErrorKind, Failure, Status, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::workflow::journal::Number;
+use crate::workflow::entries::Number;
 
 /// Identifies one task of a step: the number that the store would know it by, and its part.
 pub(in crate::workflow) type Key = (Number, u32);

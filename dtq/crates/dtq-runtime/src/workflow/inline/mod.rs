@@ -22,9 +22,10 @@ use hashlink::LinkedHashMap;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
+use super::entries::Number;
 use super::errors::Stop;
 use super::execution::Execution;
-use super::journal::{Journal, Number};
+use super::journal::Journal;
 use crate::context::Context;
 use crate::context::inline::InlineAttempt;
 use crate::handler::inline::{InlineCall, InlineEnd, InlineHost, InlineSlot};
