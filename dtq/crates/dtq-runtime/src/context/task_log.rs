@@ -139,7 +139,7 @@ struct TaskLogFilter(Level);
 impl TaskLogFilter {
     fn needs(&self, metadata: &Metadata<'_>) -> bool {
         if metadata.is_span() {
-            // The worker creates these spans in `attempt/execute.rs`.
+            // The worker creates these spans in `attempt/run.rs`.
             return metadata.target() == "dtq::attempt";
         }
         let crate_name = metadata.target().split("::").next().unwrap_or_default();

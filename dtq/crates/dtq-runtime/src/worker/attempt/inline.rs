@@ -4,8 +4,8 @@
 //! resumption has passed no limit and brings no slot, so it [yields](dtq_core::store::SuspensionKind::Yield) before
 //! an inline step. The backlog thus stays in the store, where priorities and limits apply to it.
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dtq_core::internal::simulation::in_process;
@@ -16,7 +16,8 @@ use futures_util::future::BoxFuture;
 use tokio::time::timeout;
 use tracing::Instrument;
 
-use super::execute::{Executor, Role};
+use super::execute::Executor;
+use super::run::Role;
 use crate::handler::inline::{InlineCall, InlineEnd, InlineHost, InlineSlot};
 use crate::handler::panics;
 use crate::secret::POSTPONE_DELAY;
@@ -54,12 +55,10 @@ impl WorkflowHost {
         delivery: Delivery,
         history: Option<Box<ShortHistory>>,
         running: RunningPermit,
+        is_resumption: bool,
     ) -> Self {
         Self {
-            is_resumption: !Arc::ptr_eq(
-                running.semaphore(),
-                &executor.worker.slots.of(delivery.lease.task_id.queue()).free,
-            ),
+            is_resumption,
             running: Mutex::new(Some(running)),
             history: Mutex::new(history),
             leaves_no_steps: AtomicBool::new(false),

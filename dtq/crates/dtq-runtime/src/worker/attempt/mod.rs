@@ -3,9 +3,12 @@
 mod batch_permits;
 pub(crate) mod batches;
 pub(crate) mod blocking;
+mod exclusivity;
 pub(crate) mod execute;
 mod inline;
 pub(crate) mod policy;
+mod run;
+mod run_batch;
 pub(crate) mod settle;
 
 use std::future::poll_fn;

@@ -25,6 +25,7 @@ pub(crate) struct Capacity {
     is_shared: bool,
     /// The number of tasks that can run at the same time.
     size: usize,
+    is_for_resumptions: bool,
 }
 
 /// Permits for a number of tasks.
@@ -33,6 +34,8 @@ pub(crate) struct Permits {
     pub(crate) running: RunningPermit,
     pub(crate) unsettled: UnsettledPermit,
     pub(crate) functions: Option<FunctionPermit>,
+    /// True if `running` is no slot, because the tasks are resumptions.
+    pub(crate) is_resumption: bool,
 }
 
 /// The slot of a task from its claim until its handler ends.
@@ -48,13 +51,21 @@ impl Capacity {
     /// Creates the capacity for a task in each of `size` slots, and for `finished` tasks that are not settled.
     pub(crate) fn new(slots: Arc<Semaphore>, size: usize, finished: usize) -> Self {
         let unsettled = size.saturating_add(finished).min(Semaphore::MAX_PERMITS);
-        Self { running: slots, unsettled: Arc::new(Semaphore::new(unsettled)), functions: None, is_shared: false, size }
+        Self {
+            running: slots,
+            unsettled: Arc::new(Semaphore::new(unsettled)),
+            functions: None,
+            is_shared: false,
+            size,
+            is_for_resumptions: false,
+        }
     }
 
     /// Creates the capacity for the resumptions of workflows, which use no slots.
     pub(crate) fn for_resumptions() -> Self {
         const MAX_RESUMPTIONS: usize = 64;
-        Self::new(Arc::new(Semaphore::new(MAX_RESUMPTIONS)), MAX_RESUMPTIONS, MAX_RESUMPTIONS)
+        let running = Arc::new(Semaphore::new(MAX_RESUMPTIONS));
+        Self { is_for_resumptions: true, ..Self::new(running, MAX_RESUMPTIONS, MAX_RESUMPTIONS) }
     }
 
     /// Sets whether subscribers use the same slots and threads. A claim then reserves only half of the free ones, so
@@ -132,7 +143,7 @@ impl Capacity {
         };
         let unsettled = self.unsettled.clone().acquire_many_owned(count).await.ok()?;
         let running = self.running.clone().acquire_many_owned(count).await.ok()?;
-        Some(Permits { running, unsettled, functions })
+        Some(Permits { running, unsettled, functions, is_resumption: self.is_for_resumptions })
     }
 
     /// Takes the free permits, up to `max`. Returns `None` if there are none.
@@ -146,7 +157,8 @@ impl Capacity {
             Some(functions) => Some(try_acquire(functions)?),
             None => None,
         };
-        Some(Permits { running: try_acquire(&self.running)?, unsettled: try_acquire(&self.unsettled)?, functions })
+        let (running, unsettled) = (try_acquire(&self.running)?, try_acquire(&self.unsettled)?);
+        Some(Permits { running, unsettled, functions, is_resumption: self.is_for_resumptions })
     }
 }
 
@@ -182,7 +194,7 @@ impl Permits {
         let unsettled = self.unsettled.split(1)?;
         let functions =
             if needs_thread && let Some(functions) = &mut self.functions { functions.split(1) } else { None };
-        Some(Self { running, unsettled, functions })
+        Some(Self { running, unsettled, functions, is_resumption: self.is_resumption })
     }
 }
 
