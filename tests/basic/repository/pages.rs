@@ -146,6 +146,26 @@ fn every_link_between_pages_has_a_target() {
     assert!(links > 50, "only {links} links were found");
 }
 
+#[test]
+fn the_architecture_names_only_files_that_exist() {
+    let root = workspace_dir();
+    // The page abbreviates `dtq/crates/dtq-runtime/src/` as `runtime/`, and gives other files relative to a folder.
+    let places = |name: &str| {
+        let (prefix, rest) = name.split_once('/').unwrap_or((name, ""));
+        let folders = ["dtq-core/src", "dtq-ops/src", "dtq-postgres/sql/functions", "dtq-sqlite/src/operations"];
+        let folders =
+            folders.into_iter().chain(["dtq-redis/src/lua"]).map(|folder| format!("dtq/crates/{folder}/{name}"));
+        Vec::from_iter(folders.chain([name.to_owned(), format!("dtq/crates/dtq-{prefix}/src/{rest}")]))
+    };
+    let text = fs::read_to_string(root.join("ARCHITECTURE.md")).unwrap();
+    let prose = text.split("```").step_by(2).flat_map(|part| part.split('`').skip(1).step_by(2));
+    let is_path = |name: &&str| name.contains('/') || [".rs", ".sql", ".lua"].iter().any(|end| name.ends_with(end));
+    let names = Vec::from_iter(prose.filter(is_path));
+    assert!(names.len() > 50, "only {} names were found", names.len());
+    let missing = Vec::from_iter(names.iter().filter(|name| !places(name).iter().any(|path| root.join(path).exists())));
+    assert!(missing.is_empty(), "ARCHITECTURE.md names {missing:?}");
+}
+
 /// The anchor of a heading, as on GitHub.
 fn anchor(heading: &str) -> String {
     let text = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
