@@ -343,8 +343,8 @@ pub use dtq_macros::implement;
 /// - `name = "orders"`: the name in logs. Default: the function's name.
 /// - `crate = path`: the path of the dtq crate, if it is renamed or re-exported. Default: `::dtq`.
 ///
-/// Use [`App::subscribe_with`] for values that are only known at run time. The "Subscribers in detail" chapter of
-/// the dtq book lists the Redis commands that settle each outcome.
+/// Use [`App::subscribe_with`] for values that are only known at run time. The dtq book's chapter "Consuming
+/// external streams" lists the Redis commands that settle each outcome.
 ///
 pub use dtq_macros::subscriber;
 

@@ -50,7 +50,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Turns `docs/how-to/run-later.md` into `docs_how_to_run_later`.
+/// Turns `docs/how-to/import-rows.md` into `docs_how_to_import_rows`.
 fn module_name(page: &Path) -> String {
     page.with_extension("").to_string_lossy().to_lowercase().replace(|char: char| !char.is_alphanumeric(), "_")
 }

@@ -6,7 +6,7 @@ use dtq_tests::{PostgresServer, Program, ProgramFixture, SqlSession, TIMEOUT, ev
 
 use super::{assert_has, own_server, url_of};
 
-const PAGE: &str = include_str!("../../../docs/operations/database-owner.md");
+const PAGE: &str = include_str!("../../../docs/operations/postgres.md");
 
 const ENQUEUE: &str = r#"SELECT dtq.enqueue('quick', '{"n": 7}')"#;
 

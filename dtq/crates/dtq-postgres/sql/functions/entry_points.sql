@@ -164,7 +164,7 @@ BEGIN
             SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
         END IF;
         _unused := @schema@.begin_call(_version, _time_limit_ms, _test_time, _locks);
-        -- See docs/operations/database-owner.md. `Client::migrate` uses `now`, and the application must still start.
+        -- See docs/operations/postgres.md. `Client::migrate` uses `now`, and the application must still start.
         IF %1$L <> 'now' AND to_regclass('@schema@.stopped') IS NOT NULL THEN
             RAISE object_not_in_prerequisite_state USING MESSAGE = 'dtq is stopped by the table @name@.stopped';
         END IF;
