@@ -1,9 +1,9 @@
 //! What is failing: the tasks whose last attempt failed, grouped by their error.
 //!
-//! `sample.rs` reads the retries and the dead letters, `grouping.rs` sorts them by their error, and `isolation.rs` finds
-//! the groups that fail while the others succeed. `history.rs` reads how often the workers have had each error, and
-//! `rule.rs` decides whether that is a problem. `investigation.rs` puts this together. The Overview, the Failures page,
-//! `doctor`, the `failures` command and the metrics all show that result.
+//! `sample.rs` reads the retries and the dead letters, `grouping.rs` sorts them by their error, and `isolation.rs`
+//! finds the groups that fail while the others succeed. `history.rs` reads how often the workers have had each error,
+//! and `rule.rs` decides whether that is a problem. `investigation.rs` puts this together. The Overview, the Failures
+//! page, `doctor`, the `failures` command and the metrics all show that result.
 
 mod error;
 mod grouping;

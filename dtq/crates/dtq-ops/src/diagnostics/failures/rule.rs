@@ -85,8 +85,8 @@ pub(super) fn judge(attempts: &[Attempts]) -> Option<Outage> {
 }
 
 /// Returns the outage of some versions with its evidence, if they do worse than the older ones. They must also explain
-/// the failures about as well as their times do, which they do not if they have worked before them, or if other versions
-/// have failed meanwhile.
+/// the failures about as well as their times do, which they do not if they have worked before them, or if other
+/// versions have failed meanwhile.
 fn blame(attempts: &[Attempts], suspects: Range<usize>, explained_by_times: f64) -> Option<(f64, Outage)> {
     let of = |versions: Range<usize>| {
         attempts.iter().filter(move |own| own.version.is_some_and(|version| versions.contains(&version)))

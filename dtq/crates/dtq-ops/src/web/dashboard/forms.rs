@@ -62,7 +62,10 @@ impl Field {
             @if label.is_empty() {
                 input type="hidden" name=(name) value=(value);
             } @else if let Some(rows) = rows {
-                label { (label) textarea name=(name) rows=(rows) placeholder=[placeholder] autocapitalize="off" { (value) } }
+                label {
+                    (label)
+                    textarea name=(name) rows=(rows) placeholder=[placeholder] autocapitalize="off" { (value) }
+                }
             } @else {
                 label {
                     (label)

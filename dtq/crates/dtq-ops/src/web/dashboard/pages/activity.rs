@@ -73,8 +73,8 @@ pub(super) async fn actions(visit: &Visit, queues: &[QueueName], rows: usize) ->
     Ok(action_table(visit, &entries[..rows.min(entries.len())]))
 }
 
-/// Returns the manual actions for some pages, newest first, and whether a queue has more. The batches of one bulk action
-/// become one entry.
+/// Returns the manual actions for some pages, newest first, and whether a queue has more. The batches of one bulk
+/// action become one entry.
 async fn merged_actions(
     visit: &Visit,
     queues: &[QueueName],

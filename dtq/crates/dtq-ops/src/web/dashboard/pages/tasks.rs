@@ -150,7 +150,11 @@ fn buttons(visit: &Visit, filter: &TaskFilter, page: &TaskPage) -> Markup {
 fn counts(visit: &Visit, filter: &TaskFilter) -> Markup {
     let link = |status| tasks_link(&build!(TaskFilter { status: vec![status], ..filter.clone() }).to_string());
     html! {
-        span { @if has_conditions(filter) { "Only" } @else if filter.queue.is_empty() { "In all queues" } @else { "In these queues" } }
+        span {
+            @if has_conditions(filter) { "Only" }
+            @else if filter.queue.is_empty() { "In all queues" }
+            @else { "In these queues" }
+        }
         p {
             @for counted in COUNTED {
                 a href=(link(counted)) {
