@@ -7,7 +7,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::ops::{Add, Range, Sub};
+use std::ops::{Add, Range};
 
 /// The [`evidence`] that makes a difference significant. Chance reaches it about once in a million comparisons.
 const SIGNIFICANT: f64 = 13.0;
@@ -92,9 +92,9 @@ fn blame(attempts: &[Attempts], suspects: Range<usize>, explained_by_times: f64)
         attempts.iter().filter(move |own| own.version.is_some_and(|version| versions.contains(&version)))
     };
     let tally = |versions| of(versions).fold(Tally::default(), |sum, own| sum + own.tally);
-    let (own, older, all) = (tally(suspects.clone()), tally(0..suspects.start), tally(0..usize::MAX));
+    let (older, own, newer) = (tally(0..suspects.start), tally(suspects.clone()), tally(suspects.end..usize::MAX));
     let does_worse = suspicion(own, older) >= SIGNIFICANT && evidence(own, older) >= LIKELY;
-    let explained = suspicion(own, all - own);
+    let explained = suspicion(own, older + newer);
     if !does_worse || explained + LIKELY < explained_by_times {
         return None;
     }
@@ -169,13 +169,5 @@ impl Add for Tally {
             attempts: self.attempts.saturating_add(other.attempts),
             failures: self.failures.saturating_add(other.failures),
         }
-    }
-}
-
-impl Sub for Tally {
-    type Output = Self;
-
-    fn sub(self, other: Self) -> Self {
-        Self { attempts: self.attempts - other.attempts, failures: self.failures - other.failures }
     }
 }
