@@ -36,11 +36,11 @@ pub(super) enum Entry {
         next_number: Number,
         first_after_requeue: Number,
         round: u32,
-        /// See [`Journal::started_at`], in milliseconds. A restart has none, and neither has a round that follows a
-        /// pivot.
+        /// See [`Journal::started_at`](super::journal::Journal::started_at), in milliseconds. A restart has
+        /// none, and neither has a round that follows a pivot.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         started_at: Option<i64>,
-        /// See [`Journal::timeout_ms`].
+        /// See [`Journal::timeout_ms`](super::journal::Journal::timeout_ms).
         #[serde(default, skip_serializing_if = "Option::is_none")]
         timeout_ms: Option<u64>,
         /// The signals that are carried over, and that the function could not read.
@@ -85,7 +85,7 @@ pub(super) struct Progress {
     /// The signals that a [`HistoryEntry::DropSignals`] has removed. Even an empty list marks that request as done.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) dropped_signals: Option<Vec<Position>>,
-    /// See [`Journal::has_concluded`].
+    /// See [`Journal::has_concluded`](super::journal::Journal::has_concluded).
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) concludes: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -99,7 +99,7 @@ pub(super) struct Progress {
     /// The cleanups whose calls are invalid: the number of the declaring command, and the reason.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) defects: Vec<(Number, String)>,
-    /// See [`Journal::timeout_ms`].
+    /// See [`Journal::timeout_ms`](super::journal::Journal::timeout_ms).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) timeout_ms: Option<u64>,
 }
