@@ -65,7 +65,16 @@ async fn a_task_enqueued_by_another_handle_wakes_a_waiter(w: &World) {
 async fn every_watched_queue_wakes_its_waiter(w: &World) {
     for name in ["a", "b", "c"] {
         let store = w.store();
-        let waiter = tokio::spawn(async move { wait_for(&store, &["a", "b", "c"], LONG).await });
+        let waiter = tokio::spawn(async move {
+            loop {
+                // The notification of an earlier queue may arrive after its task was claimed.
+                let mut notified = wait_for(&store, &["a", "b", "c"], LONG).await;
+                notified.retain(|queue| queue.as_str() >= name);
+                if !notified.is_empty() {
+                    return notified;
+                }
+            }
+        });
         w.enqueue(task("x").queue(name)).await;
         assert_eq!(promptly("the waiter wakes", waiter).await.unwrap(), [queue(name)]);
         w.claim_one_of(name).await;
