@@ -70,7 +70,7 @@ const WRONG: &[(&str, &str)] = &[
     ("runtime/task/definition.rs", "use crate::client::Client;"),
     ("runtime/client/mod.rs", "use super::workflow::Flow;"),
     ("runtime/subscriber/message.rs", "use super::super::worker::Worker;"),
-    ("runtime/worker/attempt/execute.rs", "use crate::worker::claim::ClaimLoop;"),
+    ("runtime/worker/attempt/start.rs", "use crate::worker::claim::ClaimLoop;"),
     ("runtime/worker/state/mod.rs", "use super::attempt::run_handler;"),
     ("runtime/new_folder/mod.rs", "fn f() {}"),
     ("runtime/client/mod.rs", "use crate::worker::Worker;"),

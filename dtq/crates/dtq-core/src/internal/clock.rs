@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use super::simulation;
 use crate::types::Timestamp;
@@ -30,6 +31,15 @@ impl Clock {
                 simulation::elapsed().map_or_else(|| SystemTime::now().into(), |time| SIMULATION_START.plus(time))
             }
             Self::Manual(clock) => clock.now(),
+        }
+    }
+
+    /// Returns a time that a store's clock has surely reached, if it showed `read` at the instant `at`. A manual clock
+    /// is that store's own, and does not follow real time.
+    pub fn estimate(&self, read: Timestamp, at: Instant) -> Timestamp {
+        match self {
+            Self::System => read.plus(Duration::from_millis(at.elapsed().as_millis().try_into().unwrap_or(u64::MAX))),
+            Self::Manual(clock) => clock.now().max(read),
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::sync::LazyLock;
 
+use dtq_core::internal::clock::Clock;
 use dtq_core::types::{Record, stored_secrets};
 use dtq_runtime::client::Client;
 use dtq_runtime::registry::Registry;
@@ -11,7 +12,7 @@ use dtq_runtime::workflow::{Signal, SignalError};
 use serde_json::value::RawValue;
 
 /// All replays share one runtime, which limits their threads, and remembers the functions that hang.
-static RUNTIME: LazyLock<Option<Runtime>> = LazyLock::new(|| Runtime::new(0, Host::Check).ok());
+static RUNTIME: LazyLock<Option<Runtime>> = LazyLock::new(|| Runtime::new(0, Host::Check(Clock::System)).ok());
 
 /// Parses the value of a signal that a person has typed. `example` is how they must type a string.
 pub(crate) fn parse_value(text: &str, example: &str) -> Result<Box<RawValue>, String> {

@@ -5,6 +5,7 @@ use std::future::Future;
 use std::panic::Location;
 use std::time::{Duration, Instant};
 
+use dtq_core::internal::clock::Clock;
 use dtq_core::internal::lock;
 use dtq_core::store::EventQuery;
 use dtq_core::types::{Delivery, ErrorKind, EventCursor, EventKind, Lease, TaskId};
@@ -128,7 +129,7 @@ impl TestApp {
     /// # Panics
     /// Panics when the store fails.
     pub async fn crash_worker(&self) -> Vec<TaskId> {
-        let worker = self.worker(Location::caller());
+        let worker = self.worker(Amount::All, Location::caller());
         let mut lost = Vec::new();
         loop {
             let claimed = self.claimed(&worker, Amount::All, Location::caller()).await;
@@ -151,7 +152,7 @@ impl TestApp {
     async fn run_ready_tasks(&self, amount: Amount, limit: Duration, caller: Caller) -> DrainReport {
         let began = Instant::now();
         let states = self.app().states();
-        let mut worker = self.worker(caller);
+        let mut worker = self.worker(amount, caller);
         let (_, log) = self.events(EventCursor::end(), caller).await;
         let mut running: HashMap<Lease, String> = HashMap::new();
         let mut report = DrainReport::default();
@@ -212,7 +213,7 @@ impl TestApp {
         }
     }
 
-    fn worker(&self, caller: Caller) -> ManualWorker {
+    fn worker(&self, amount: Amount, caller: Caller) -> ManualWorker {
         self.client.use_on_runtime(RuntimeUser::Test);
         let registry = self.registry(caller);
         #[cfg(feature = "test-util")]
@@ -225,7 +226,8 @@ impl TestApp {
         let config = WorkerConfig::new().unknown_task_timeout(Duration::ZERO).threads(usize::MAX);
         // Each resumption replays its workflow, so that a test finds code that is not deterministic.
         let config = config.workflow_cache(0);
-        let worker = ManualWorker::new(self.client.clone(), registry, self.app().states(), config);
+        let clock = Clock::Manual(self.clock.clone());
+        let worker = ManualWorker::new(self.client.clone(), registry, self.app().states(), config, clock, amount);
         worker
             .unwrap_or_else(|error| panic!("{caller}: the threads for the test's tasks could not be started: {error}"))
     }

@@ -4,6 +4,7 @@ use super::TestApp;
 use crate::registry::IF_RENAMED;
 use crate::workflow::runtime::{Host, Runtime};
 use crate::workflow::{HistoryExport, ReplayError};
+use dtq_core::internal::clock::Clock;
 
 impl TestApp {
     /// Checks that this program can replay a [workflow](crate::Flow) history that was exported with the
@@ -31,7 +32,7 @@ impl TestApp {
             registry.get(name).ok_or_else(|| failure(format!("this program has no task `{name}`; {IF_RENAMED}")))?;
 
         let cache_size = 0;
-        let runtime = Runtime::new(cache_size, Host::Check)
+        let runtime = Runtime::new(cache_size, Host::Check(Clock::System))
             .map_err(|error| failure(format!("a thread could not be started: {error}")))?;
         self.scope(task.replay(history, &runtime)).await.map(drop)
     }

@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::app::App;
-use super::attempt::execute::Executor;
+use super::attempt::executor::Executor;
 use super::attempt::settle;
 use super::claim::ClaimLoop;
 use super::errors::WorkerError;

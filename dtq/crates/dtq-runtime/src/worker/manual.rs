@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
 
+use dtq_core::internal::clock::Clock;
 use dtq_core::internal::simulation::in_process;
 use dtq_core::internal::{boxed, lock, sorted_distinct};
 use dtq_core::store::DueSchedule;
@@ -19,7 +20,7 @@ use dtq_core::types::{
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::attempt::execute::Executor;
+use super::attempt::executor::Executor;
 use super::attempt::settle::Finished;
 use super::claim::schedule_runs::{self, RunState};
 use super::leases::reports;
@@ -36,6 +37,8 @@ use crate::workflow::runtime::Host;
 pub(crate) struct ManualWorker {
     executor: Executor,
     finished: mpsc::UnboundedReceiver<Finished>,
+    /// The attempts that need no settlement.
+    observed: mpsc::UnboundedReceiver<Settlement>,
     capacity: Capacity,
     resumptions: Capacity,
     /// The queues whose limits this worker has declared.
@@ -76,8 +79,15 @@ pub(crate) struct Claimed {
 
 impl ManualWorker {
     /// Creates a worker. Returns an error if the operating system cannot start its threads.
-    pub(crate) fn new(client: Client, registry: Registry, states: States, config: WorkerConfig) -> io::Result<Self> {
-        let worker = WorkerState::new(client, registry, states, config.queue_slots([]), Host::Check)?;
+    pub(crate) fn new(
+        client: Client,
+        registry: Registry,
+        states: States,
+        config: WorkerConfig,
+        clock: Clock,
+        amount: Amount,
+    ) -> io::Result<Self> {
+        let worker = WorkerState::new(client, registry, states, config.queue_slots([]), Host::Check(clock))?;
         let (sender, finished) = mpsc::unbounded_channel();
         let reporting = worker.clone();
         let reporter =
@@ -86,10 +96,21 @@ impl ManualWorker {
         let capacity = Capacity::new(worker.slots.shared.free.clone(), worker.slots.shared.count(), 0);
         // Batches do not wait, so each has the tasks that were claimed together.
         let mut executor = Executor::new(worker, sender, Duration::ZERO);
-        executor.inline_attempts = Some(Arc::default());
+        // The attempts of a test must not depend on the speed of its machine.
+        executor.slot_patience = Duration::from_secs(10);
+        let (sender, observed) = mpsc::unbounded_channel();
+        let stopping = executor.worker.stopping.clone();
+        executor.observer = Some(Arc::new(move |settlement| {
+            // A worker that stops leaves the next inline step to another attempt.
+            if amount == Amount::One {
+                stopping.cancel();
+            }
+            let _ = sender.send(settlement);
+        }));
         Ok(Self {
             executor,
             finished,
+            observed,
             capacity,
             resumptions: Capacity::for_resumptions(),
             declared: Mutex::default(),
@@ -153,24 +174,28 @@ impl ManualWorker {
         self.executor.start(delivery, None, permits, None);
     }
 
-    /// Waits up to `longest` for a finished attempt, and settles all that have finished. The attempts of
-    /// inline steps come first.
+    /// Waits up to `longest` for a finished attempt, and settles all that have finished. Those that need no
+    /// settlement come first.
     pub(crate) async fn settle(&mut self, longest: Duration) -> Result<Vec<(Settlement, SettleOutcome)>> {
-        let mut batch = Vec::new();
-        // Only the wait may time out. Received attempts must be settled.
-        let _ = tokio::time::timeout(longest, self.finished.recv_many(&mut batch, BATCH)).await;
+        let (mut batch, mut observed) = (Vec::new(), Vec::new());
+        tokio::select! {
+            biased;
+            _ = self.finished.recv_many(&mut batch, BATCH) => {}
+            _ = self.observed.recv_many(&mut observed, BATCH) => {}
+            () = tokio::time::sleep(longest) => {}
+        }
+        observed.extend(std::iter::from_fn(|| self.observed.try_recv().ok()));
         let settlements: Vec<_> = batch.iter().map(|one| one.settlement.clone()).collect();
         let answers = self.worker().store().settle(settlements).await?;
         let settled = batch.into_iter().zip(answers).map(|(one, answer)| {
             self.worker().leases.remove(&one.settlement.delivery.lease);
             (one.settlement, answer)
         });
-        let inline = self.executor.inline_attempts.iter().flat_map(|attempts| std::mem::take(&mut *lock(attempts)));
-        let inline = inline.map(|step| {
-            let status = step.transition.status(false);
-            (step, SettleOutcome::Applied(status))
+        let observed = observed.into_iter().map(|one| {
+            let status = one.transition.status(false);
+            (one, SettleOutcome::Applied(status))
         });
-        Ok(inline.chain(settled).collect())
+        Ok(observed.chain(settled).collect())
     }
 
     /// Renews all leases, and cancels the handlers of cancelled and lost tasks.

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::mem::take;
 use std::time::Duration;
 
+use dtq_core::internal::clock::Clock;
 use dtq_core::store::{FailureStage, History, HistoryCursor, HistoryEntry, StepEnd};
 use dtq_core::types::{Status, TaskId, Timestamp, millis};
 use serde_json::value::{RawValue, to_raw_value};
@@ -182,15 +183,9 @@ impl Journal {
         Ok(true)
     }
 
-    /// Returns how long ago the history was read.
-    pub(super) fn age(&self) -> Duration {
-        self.read_at.map_or(Duration::ZERO, |(_, instant)| instant.elapsed())
-    }
-
     /// Returns the store's time at the latest read plus the time since, which is never ahead of the store's clock.
-    pub(super) fn estimate_now(&self) -> Timestamp {
-        let whole_millis = Duration::from_millis(u64::try_from(self.age().as_millis()).unwrap_or(u64::MAX));
-        self.read_time().plus(whole_millis)
+    pub(super) fn estimate_now(&self, clock: &Clock) -> Timestamp {
+        self.read_at.map_or(self.now, |(read, at)| clock.estimate(read, at))
     }
 
     pub(super) fn read_time(&self) -> Timestamp {

@@ -6,6 +6,7 @@ use std::sync::Mutex;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use dtq_core::internal::clock::Clock;
 use dtq_core::internal::lock;
 use dtq_core::types::TaskId;
 use hashlink::LinkedHashMap;
@@ -43,8 +44,8 @@ pub enum Host {
     /// A worker.
     Worker,
     /// A test, or a trial replay for the CLI. It is stricter about determinism, and does not wait for
-    /// other versions.
-    Check,
+    /// other versions. A test has the clock of its store.
+    Check(Clock),
 }
 
 /// Suspended executions with their sizes, the least recently used first.
@@ -74,7 +75,15 @@ impl Runtime {
     }
 
     pub(super) fn is_check(&self) -> bool {
-        matches!(self.host, Host::Check)
+        matches!(self.host, Host::Check(_))
+    }
+
+    /// Returns what measures the time between two reads of a history.
+    pub(super) fn clock(&self) -> &Clock {
+        match &self.host {
+            Host::Worker => &Clock::System,
+            Host::Check(clock) => clock,
+        }
     }
 
     /// Takes an execution out of the cache.

@@ -1,5 +1,6 @@
 //! The `tasks --check` option: lists stored tasks that this program cannot run.
 
+use dtq_core::internal::clock::Clock;
 use dtq_core::internal::sorted_distinct;
 use dtq_core::store::StoreError;
 use dtq_core::types::QueueName;
@@ -44,7 +45,7 @@ pub(in crate::cli) async fn run(
         registry,
         deployed: Definition::all(&session.client, None).await?,
         // The cache size is 0, because a check never continues a workflow.
-        runtime: Runtime::new(0, Host::Check).map_err(CliError::failure)?,
+        runtime: Runtime::new(0, Host::Check(Clock::System)).map_err(CliError::failure)?,
     };
     let mut report = Report::default();
     for queue in sorted_distinct(queues) {

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::batches::Member;
 use crate::task::definition::TaskDef;
 
-use super::execute::Executor;
+use super::executor::Executor;
 
 impl Executor {
     /// Waits for the hanging function of a step, if its settlement could start a compensation or a final step.

@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use dtq_core::internal::simulation::in_process;
 use dtq_core::internal::{boxed, lock};
-use dtq_core::store::{AdvanceRequest, Settlement, ShortHistory, Transition};
+use dtq_core::store::{AdvanceRequest, ShortHistory, Transition};
 use dtq_core::types::{Backoff, Delivery, ErrorKind, Failure, Lease};
 use futures_util::future::BoxFuture;
 use tokio::time::timeout;
 use tracing::Instrument;
 
-use super::execute::Executor;
+use super::executor::Executor;
 use super::run::Role;
 use crate::handler::inline::{InlineCall, InlineEnd, InlineHost, InlineSlot};
 use crate::handler::panics;
@@ -24,11 +24,6 @@ use crate::secret::POSTPONE_DELAY;
 use crate::task::outcome::AttemptOutcome;
 use crate::worker::state::capacity::RunningPermit;
 use crate::worker::state::isolation::PROBATION;
-
-/// How long a step waits for a slot that a pending claim has reserved.
-const SLOT_PATIENCE: Duration = Duration::from_millis(50);
-/// The attempts of a test must not depend on the speed of its machine.
-const SLOT_PATIENCE_IN_TESTS: Duration = Duration::from_secs(10);
 
 /// A history also tells the time, so a delivered one is useless if middleware has delayed the attempt.
 const MAX_HISTORY_AGE: Duration = Duration::from_millis(20);
@@ -95,9 +90,7 @@ impl InlineHost for WorkflowHost {
             } else if let Some(own) = lock(&self.running).take() {
                 return Some(slots.occupy_inline(own));
             }
-            let is_test = self.executor.inline_attempts.is_some();
-            let patience = if is_test { SLOT_PATIENCE_IN_TESTS } else { SLOT_PATIENCE };
-            slots.acquire_unless_busy(patience).await
+            slots.acquire_unless_busy(self.executor.slot_patience).await
         })
     }
 
@@ -158,21 +151,14 @@ impl Executor {
             let early = if isolation.is_some() { timeout(PROBATION, &mut attempt).await.ok() } else { None };
             drop(isolation);
             let ended = if let Some(ended) = early { ended } else { attempt.await };
-            let transition = ended.unwrap_or_else(|panicked| self.decide(&delivery, &Backoff::DEFAULT, panicked));
-            self.worker.counts.ended(&delivery, def.name, &transition);
-            transition
+            ended.unwrap_or_else(|panicked| self.decide(&delivery, &Backoff::DEFAULT, panicked))
         } else {
             let message = "the worker of its workflow lacks its function: register it there, or remove `inline`";
-            let failure = Failure::new(ErrorKind::UnknownTask, message);
-            let transition = Transition::Postpone { delay: POSTPONE_DELAY, failure };
-            self.worker.head_start.record(&transition);
-            transition
+            Transition::Postpone { delay: POSTPONE_DELAY, failure: Failure::new(ErrorKind::UnknownTask, message) }
         };
 
         let step = delivery.lease.task_id.clone();
-        if let Some(attempts) = &self.inline_attempts {
-            lock(attempts).push(Settlement { delivery, transition: transition.clone() });
-        }
+        self.finish_without_settler(delivery, &transition);
         // If the attempt of the workflow has ended, nobody needs the outcome.
         let _ = ends.send(InlineEnd { step, transition, slot: Some(slot) });
     }

@@ -4,12 +4,14 @@ mod batch_permits;
 pub(crate) mod batches;
 pub(crate) mod blocking;
 mod exclusivity;
-pub(crate) mod execute;
+pub(crate) mod executor;
+mod finish;
 mod inline;
 pub(crate) mod policy;
 mod run;
 mod run_batch;
 pub(crate) mod settle;
+mod start;
 
 use std::future::poll_fn;
 use std::pin::pin;

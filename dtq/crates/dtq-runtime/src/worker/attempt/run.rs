@@ -28,7 +28,7 @@ use crate::task::outcome::AttemptOutcome;
 use crate::worker::state::WorkerState;
 use crate::worker::state::slots::Slot;
 
-use super::execute::Executor;
+use super::executor::Executor;
 
 /// What an attempt is, and what it needs for that.
 pub(super) enum Role<'a> {

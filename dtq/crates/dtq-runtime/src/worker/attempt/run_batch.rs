@@ -13,7 +13,7 @@ use crate::task::definition::BatchOptions;
 use crate::task::outcome::AttemptOutcome;
 use crate::worker::state::capacity::Permits;
 
-use super::execute::Executor;
+use super::executor::Executor;
 use super::run::Role;
 
 impl Executor {

@@ -26,7 +26,7 @@ use round::{ClaimOptions, Round};
 use schedule_runs::RunState;
 use tokio::time::Instant;
 
-use super::attempt::execute::Executor;
+use super::attempt::executor::Executor;
 use super::health::outage::Outage;
 use super::health::readiness::LoopMonitor;
 use super::state::WorkerState;

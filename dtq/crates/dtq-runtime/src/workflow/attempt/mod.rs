@@ -7,6 +7,7 @@
 //! While inline steps run, the attempt repeats this: see `drive.rs`.
 
 mod drive;
+mod pace;
 
 use std::collections::{BTreeSet, HashMap};
 use std::mem::take;
@@ -25,7 +26,7 @@ use super::command_tasks::CommandTasks;
 use super::entries::{Entry, Number, Progress};
 use super::errors::Stop;
 use super::execution::{Execution, KeyedCall, Next};
-use super::function::{EntryPoint, Program};
+use super::function::{self, EntryPoint, Program};
 use super::inline::InlineSteps;
 use super::journal::{Journal, Requeue};
 use super::runtime::Runtime;
@@ -84,7 +85,9 @@ fn start(
             activation_count: Arc::default(),
         };
         let inline = InlineSteps::new(ctx.clone(), host);
-        Attempt { ctx: &ctx, store: &*store, runtime, program, check_arguments, inline }.outcome().await
+        Attempt { ctx: &ctx, store: &*store, runtime, program, check_arguments, inline, retry_began_at: None }
+            .outcome()
+            .await
     })
 }
 
@@ -124,6 +127,8 @@ struct Attempt<'a> {
     program: Program,
     check_arguments: ArgumentCheck,
     inline: InlineSteps,
+    /// See [`pace::Situation::retry_began_at`].
+    retry_began_at: Option<Timestamp>,
 }
 
 impl Attempt<'_> {
@@ -257,12 +262,20 @@ impl Attempt<'_> {
         let program = execution.program().clone();
         let (mut execution, next) =
             self.runtime.run(&program, move || execution.run().map(|next| (execution, next))).await?;
-        if execution.needs_verification(self.runtime.is_check()) {
+        let compares_runs = execution.needs_verification(self.runtime.is_check());
+        // Inline steps follow each other without a replay, so a test replays them before the workflow ends.
+        let replays = self.runtime.is_check() && self.inline.has_begun && execution.has_ended();
+        if compares_runs || replays {
             let journal = Journal::new(self.read_history().await?)?;
             let journal = execution.with_unwritten_events(journal);
-            self.runtime
-                .run(execution.program(), move || Execution::verify(&program, &journal, Execution::run))
-                .await?;
+            let check = move || {
+                if compares_runs {
+                    Execution::verify(&program, &journal, Execution::run)?;
+                }
+                let _muted = function::mute();
+                if replays { Execution::new(program, journal).replay() } else { Ok(()) }
+            };
+            self.runtime.run(execution.program(), check).await?;
         }
         Ok((execution, next))
     }
@@ -332,8 +345,8 @@ impl Attempt<'_> {
         }
         let (lines, report) = (execution.take_lines(), execution.take_report());
         let suspends = matches!(next, Next::Wait { .. }) && !self.inline.has_begun;
-        // Lines and reports come between the write and the suspension, and a test sends each settlement itself.
-        let may_combine = suspends && lines.is_empty() && report.is_none() && !self.runtime.is_check();
+        // Lines and reports come between the write and the suspension.
+        let may_combine = suspends && lines.is_empty() && report.is_none();
         self.write_batches(execution, progress, must_write, may_combine).await?;
         for line in lines {
             self.ctx.log(line);

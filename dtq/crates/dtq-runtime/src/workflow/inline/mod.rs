@@ -47,6 +47,8 @@ pub(super) struct InlineSteps {
     /// The slot that the next step takes over.
     slot: Option<InlineSlot>,
     pub(super) has_begun: bool,
+    /// True if this attempt has recorded that the workflow yields.
+    pub(super) has_yielded: bool,
     /// True if a step has failed in this attempt of the workflow.
     has_failed: bool,
     /// True if the next step may have crashed its worker, and this worker runs another such task or step.
@@ -90,6 +92,7 @@ impl InlineSteps {
             unconfirmed,
             slot: None,
             has_begun: false,
+            has_yielded: false,
             has_failed: false,
             awaits_other_suspect: false,
         }
@@ -97,10 +100,6 @@ impl InlineSteps {
 
     pub(super) fn is_idle(&self) -> bool {
         self.running.is_empty()
-    }
-
-    pub(super) fn has_outcomes(&self) -> bool {
-        !self.ended.is_empty()
     }
 
     pub(super) fn has_only_results(&self) -> bool {
@@ -159,6 +158,7 @@ impl InlineSteps {
                 let Some(slot) = slot else {
                     if self.is_idle() && execution.journal.yielded_for.is_none_or(|(earlier, _)| earlier != key) {
                         events.push((key, InlineEvent::Yielded));
+                        self.has_yielded = true;
                     }
                     break;
                 };
