@@ -4,7 +4,10 @@
 -- Find out whether anything was dropped by hand. A trigger function counts as missing if its trigger is.
 _lacks_tables := _installed = @version@
     AND NOT '@relations@' <@ ARRAY(SELECT relname::text FROM pg_class WHERE relnamespace = _namespace);
-_lacks_functions := _installed = @version@ AND NOT '@routines@' <@ ARRAY(
+IF to_regproc('entry_points') IS NOT NULL THEN
+    _entry_points := entry_points();
+END IF;
+_lacks_functions := _installed = @version@ AND NOT '@routines@' || _entry_points <@ ARRAY(
     SELECT proname::text FROM pg_proc
     WHERE pronamespace = _namespace AND (prorettype <> 'trigger'::regtype OR oid IN (SELECT tgfoid FROM pg_trigger)));
 
@@ -33,6 +36,7 @@ END IF;
 
 @markers@
 @functions@
+_entry_points := entry_points();
 -- Default privileges may have let other roles add triggers, foreign keys or overloads, which can run code with the
 -- owner's rights. A new function that has those rights needs its own grant.
 FOR _statement IN
@@ -67,7 +71,8 @@ END IF;
 
 -- A trigger function needs no grant to fire. With one, a role could attach it to a table of its own.
 SELECT string_agg(oid::regprocedure::text, ', ') INTO _routines FROM pg_proc
-WHERE pronamespace = '@schema@'::regnamespace AND proname = ANY ('@routines@') AND prorettype <> 'trigger'::regtype;
+WHERE pronamespace = '@schema@'::regnamespace AND proname = ANY ('@routines@' || _entry_points)
+  AND prorettype <> 'trigger'::regtype;
 FOREACH _user IN ARRAY _users LOOP
     EXECUTE format('
 GRANT USAGE ON SCHEMA @schema@ TO %1$I;

@@ -19,6 +19,7 @@ DECLARE
     _completed int := 0;  -- the number of steps of upgrades that the tables have had
     _lacks_tables boolean;
     _lacks_functions boolean;
+    _entry_points text[] := '{entry_points}';  -- the procedures, or the missing function that lists them
     _old_functions oid[];
     _shadowing text;
     _error text;

@@ -73,7 +73,6 @@ pub(crate) fn statements(target: &Target, users: &[String]) -> Vec<String> {
     });
     let markers = (1..=VERSION)
         .map(|version| format!("CREATE OR REPLACE FUNCTION {}() RETURNS boolean RETURN true;\n", marker(version)));
-    let functions = names_after(FUNCTIONS, &[" FUNCTION ", " AGGREGATE "]).map(str::to_owned);
     let set_configs = SETTINGS.map(|(name, value)| format!("pg_catalog.set_config('{name}', '{value}', true)"));
     let placeholders = [
         ("@tables@", TABLES),
@@ -83,8 +82,8 @@ pub(crate) fn statements(target: &Target, users: &[String]) -> Vec<String> {
         ("@settings@", &SETTINGS.map(|(name, value)| format!("SET {name} = {value}")).join("\n")),
         ("@set_configs@", &set_configs.join(",\n")),
         ("@shadowing@", include_str!("../sql/shadowing.sql")),
-        ("@relations@", &array(names_after(TABLES, &[" IF NOT EXISTS ", " VIEW "]).map(str::to_owned))),
-        ("@routines@", &array(functions.chain(entry_points()))),
+        ("@relations@", &array(names_after(TABLES, &[" IF NOT EXISTS ", " VIEW "]))),
+        ("@routines@", &array(names_after(FUNCTIONS, &[" FUNCTION ", " AGGREGATE "]))),
         ("@version@", &VERSION.to_string()),
         ("@steps@", &STEPS.len().to_string()),
         ("@schema@", &target.quoted_schema()),
@@ -108,12 +107,6 @@ fn names_after<'a>(sql: &'a str, keywords: &[&str]) -> impl Iterator<Item = &'a 
     })
 }
 
-/// Returns the names of the procedures, from the table in entry_points.sql.
-fn entry_points() -> impl Iterator<Item = String> {
-    let rows = FUNCTIONS.lines().filter_map(|line| line.strip_prefix("    ('")?.split_once('\''));
-    rows.flat_map(|(operations, _)| operations.split(' ')).map(|operation| format!("run_{operation}"))
-}
-
 /// Makes the statements replace the functions that exist, and keep the types.
 fn repeatable(sql: &str) -> String {
     let mut repeatable = String::new();
@@ -129,7 +122,7 @@ fn repeatable(sql: &str) -> String {
 }
 
 /// Returns an SQL array, such as `{queues,tasks}`.
-fn array(names: impl Iterator<Item = String>) -> String {
+fn array<'a>(names: impl Iterator<Item = &'a str>) -> String {
     format!("{{{}}}", Vec::from_iter(names).join(","))
 }
 

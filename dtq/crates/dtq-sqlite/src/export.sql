@@ -136,13 +136,13 @@ SELECT queue,
 FROM keys WHERE is_owner;
 
 -- name: keys
-SELECT queue, 'latest_call' AS kind, rtrim(name, '/') AS name, grp AS key, task AS owner,
+SELECT queue, 'latest_call' AS kind, name, grp AS key, task AS owner,
        iif(is_open, NULL, expires_at) AS expires_at, expires_at AS keep_until
 FROM latest_calls;
 
 -- name: order_members
 SELECT task, queue, position - :FIRST_SEQUENCE AS position, held_until,
-       name LIKE '%/' AS merges, rtrim(name, '/') AS name, grp AS key
+       is_key AS merges, name, grp AS key
 FROM group_order WHERE position IS NOT NULL;
 
 -- name: workflows

@@ -173,18 +173,18 @@ CREATE INDEX keys_of_task ON keys (task);
 CREATE INDEX keys_orphaned ON keys (queue, expires_at) WHERE orphaned = 1;
 
 -- The positions of tasks in ordered groups. A task keeps its row until it is deleted.
--- The tasks with a unique key that merges calls are such a group, too. Their name ends with a slash, and their group is
--- the key.
+-- The tasks with a unique key that merges calls are such a group, too.
 CREATE TABLE group_order (
     task       INTEGER PRIMARY KEY, -- tasks.seq
     name       TEXT    NOT NULL,
     grp        TEXT    NOT NULL,
     queue      INTEGER NOT NULL, -- queues.id
     position   INTEGER,          -- see queue_states.sequence; NULL once the task has left the group
-    held_until INTEGER           -- of a dead letter that holds the group: its place among the dead letters
+    held_until INTEGER,          -- of a dead letter that holds the group: its place among the dead letters
+    is_key     INTEGER NOT NULL DEFAULT 0 -- 1: `grp` is a unique key
 ) STRICT, WITHOUT ROWID;
-CREATE INDEX group_order_by_position ON group_order (queue, name, grp, position) WHERE position IS NOT NULL;
-CREATE INDEX group_order_by_key ON group_order (grp) WHERE substr(name, -1) = '/';
+CREATE INDEX group_order_by_position ON group_order (queue, is_key, name, grp, position) WHERE position IS NOT NULL;
+CREATE INDEX group_order_by_key ON group_order (grp) WHERE is_key = 1;
 CREATE INDEX group_order_held ON group_order (queue, held_until) WHERE held_until IS NOT NULL;
 
 -- The latest call for a unique key that merges calls, so that a requeue cannot run outdated arguments.

@@ -605,19 +605,18 @@ impl NewRow<'_> {
     }
 }
 
-/// The columns `name` and `grp` of a row of `group_order`.
+/// The columns `name`, `grp` and `is_key` of a row of `group_order`.
 pub(crate) struct OrderedGroup {
     pub(crate) name: String,
     pub(crate) group: String,
+    pub(crate) is_key: bool,
 }
 
 impl OrderedGroup {
-    /// Returns the group that a new task would join. That of a unique key has a slash after the task name.
+    /// Returns the group that a new task would join.
     pub(crate) fn of(task: &NewTask) -> Self {
-        match task.merge_key() {
-            Some(key) => Self { name: format!("{}/", task.task), group: key.to_owned() },
-            None => Self { name: task.task.clone(), group: task.group.clone().unwrap_or_default() },
-        }
+        let group = task.merge_key().or(task.group.as_deref()).unwrap_or_default();
+        Self { name: task.task.clone(), group: group.to_owned(), is_key: task.merge_key().is_some() }
     }
 }
 

@@ -57,8 +57,8 @@ BEGIN
             _slow := _slow || _task.id;
         ELSIF _task.timer_at <= clock() THEN
             _promoted := _promoted || as_promoted(_task);
-        ELSIF _task.workflow_started AND _task.level >= front_level() THEN
-            -- It has yielded, and has waited among the ordinary tasks until its `resume_at`. It becomes a resumption.
+        ELSIF _task.status = 'queued' AND (workflow_of(_task.id)).resume_at <= clock() THEN
+            -- Only a workflow that yields stores that time while it is queued. It now becomes a resumption.
             _promoted := _promoted || as_status(_task, 'queued');
         ELSE
             -- Nothing is due: the task was claimed meanwhile, or changed by hand. The next scan must not find it again.

@@ -42,6 +42,7 @@ DECLARE
         _own);
     _listed constant text := $$ texts(_request -> 'queues') $$;
     _operation record;
+    _created text[];
 BEGIN
 FOR _operation IN SELECT * FROM (VALUES
     ('enqueue', $$ CASE WHEN enqueue_needs_lock(_queue, _request) THEN ARRAY[_name] END $$, $$
@@ -216,6 +217,10 @@ BEGIN
         COMMIT;
     END IF;
 END $$ $template$, _operation.name, _operation.queues, _operation.statements);
+_created := _created || ('run_' || _operation.name);
 
 END LOOP;
+-- install.sql grants these, and checks that none is missing.
+EXECUTE format('CREATE OR REPLACE FUNCTION entry_points() RETURNS text[] RETURN %L::text[]', _created);
+GRANT EXECUTE ON FUNCTION entry_points TO PUBLIC;
 END;

@@ -17,3 +17,12 @@ WHERE queue IN (SELECT id FROM queues) AND status = 8 AND (
     seq IN (SELECT task FROM group_order WHERE held_until IS NOT NULL)
     OR flags & 512 AND (SELECT kind FROM attempts WHERE task = seq ORDER BY n DESC LIMIT 1)
                        IN ('cleanup', 'unknown_task'));
+
+-- Format 16 marks the group of a unique key with a slash after the task name.
+DROP INDEX group_order_by_position;
+DROP INDEX group_order_by_key;
+ALTER TABLE group_order ADD is_key INTEGER NOT NULL DEFAULT 0;
+UPDATE group_order SET is_key = 1, name = rtrim(name, '/') WHERE name LIKE '%/';
+UPDATE latest_calls SET name = rtrim(name, '/');
+CREATE INDEX group_order_by_position ON group_order (queue, is_key, name, grp, position) WHERE position IS NOT NULL;
+CREATE INDEX group_order_by_key ON group_order (grp) WHERE is_key = 1;

@@ -20,26 +20,38 @@ use crate::task_format::{Head, LocalId, OrderedGroup, head, sql_int};
 use crate::transaction::{QueueTxn, View};
 
 /// The rows of the tasks that are in the same group as the row `own`.
-const SAME_GROUP: &str =
-    "group_order WHERE queue = own.queue AND name = own.name AND grp = own.grp AND position IS NOT NULL";
+const SAME_GROUP: &str = "group_order WHERE queue = own.queue AND is_key = own.is_key AND name = own.name
+                          AND grp = own.grp AND position IS NOT NULL";
+
+/// The clauses that select the first or the last task of a group.
+macro_rules! in_order {
+    ($direction:literal) => {
+        concat!(
+            " FROM tasks WHERE seq = (SELECT task FROM group_order
+              WHERE queue = ?1 AND is_key = ?2 AND name = ?3 AND grp = ?4 AND position IS NOT NULL ORDER BY position ",
+            $direction,
+            " LIMIT 1)"
+        )
+    };
+}
 
 impl QueueTxn<'_> {
-    pub(super) fn last_in_order(&self, OrderedGroup { name, group }: &OrderedGroup) -> JobResult<Option<Head>> {
-        let sql = concat!(
-            "SELECT ",
-            head!(),
-            " FROM tasks WHERE seq = (SELECT task FROM group_order
-              WHERE queue = ?1 AND name = ?2 AND grp = ?3 AND position IS NOT NULL ORDER BY position DESC LIMIT 1)"
-        );
-        self.conn.query_optional(sql, params![self.queue.id, name, group], Head::read)
+    pub(super) fn last_in_order(&self, group: &OrderedGroup) -> JobResult<Option<Head>> {
+        self.at_end_of(group, concat!("SELECT ", head!(), in_order!("DESC")))
+    }
+
+    pub(super) fn first_in_order(&self, group: &OrderedGroup) -> JobResult<Option<Head>> {
+        self.at_end_of(group, concat!("SELECT ", head!(), in_order!("ASC")))
+    }
+
+    fn at_end_of(&self, OrderedGroup { name, group, is_key }: &OrderedGroup, sql: &str) -> JobResult<Option<Head>> {
+        self.conn.query_optional(sql, params![self.queue.id, is_key, name, group], Head::read)
     }
 
     /// Returns true if the group that a new task would join has a task.
     pub(super) fn has_predecessor(&self, task: &NewTask) -> JobResult<bool> {
-        let sql = "SELECT 1 FROM group_order own JOIN tasks ON seq = task
-                   WHERE own.queue = ?1 AND own.name = ?2 AND own.grp = ?3 AND position IS NOT NULL";
-        let OrderedGroup { name, group } = OrderedGroup::of(task);
-        self.conn.exists(sql, params![self.queue.id, name, group])
+        let OrderedGroup { name, group, is_key } = OrderedGroup::of(task);
+        self.conn.exists(concat!("SELECT 1", in_order!("DESC")), params![self.queue.id, is_key, name, group])
     }
 
     /// Returns the last task of the group to which a task belongs or has belonged.
@@ -51,10 +63,10 @@ impl QueueTxn<'_> {
     /// Adds a new task to the end of its group.
     pub(super) fn join_order(&mut self, seq: i64, task: &NewTask) -> JobResult<()> {
         let position = self.queue.next_sequence();
-        let sql = "INSERT INTO group_order (task, name, grp, queue, position) VALUES (?1, ?2, ?3, ?4, ?5)
+        let sql = "INSERT INTO group_order (task, name, grp, is_key, queue, position) VALUES (?1, ?2, ?3, ?4, ?5, ?6)
                    ON CONFLICT DO NOTHING";
-        let OrderedGroup { name, group } = OrderedGroup::of(task);
-        self.conn.execute(sql, params![seq, name, group, self.queue.id, position])
+        let OrderedGroup { name, group, is_key } = OrderedGroup::of(task);
+        self.conn.execute(sql, params![seq, name, group, is_key, self.queue.id, position])
     }
 
     /// Returns a requeued task to its group: to the front if it held the group, else to the end.
@@ -84,8 +96,9 @@ impl QueueTxn<'_> {
 
     /// Returns the group to which a task belongs or has belonged.
     pub(super) fn group_of(&self, seq: i64) -> JobResult<Option<OrderedGroup>> {
-        let sql = "SELECT name, grp FROM group_order WHERE task = ?1";
-        self.conn.query_optional(sql, [seq], |row| Ok(OrderedGroup { name: row.get(0)?, group: row.get(1)? }))
+        let sql = "SELECT name, grp, is_key FROM group_order WHERE task = ?1";
+        let read = |row: &Row<'_>| Ok(OrderedGroup { name: row.get(0)?, group: row.get(1)?, is_key: row.get(2)? });
+        self.conn.query_optional(sql, [seq], read)
     }
 
     /// Takes a task out of its group. [`Self::start_followers`] makes the next one ready.
@@ -96,16 +109,6 @@ impl QueueTxn<'_> {
             self.follow_ups.left_groups.push((self.queue.name.clone(), group));
         }
         Ok(())
-    }
-
-    pub(super) fn first_in_order(&self, OrderedGroup { name, group }: &OrderedGroup) -> JobResult<Option<Head>> {
-        let sql = concat!(
-            "SELECT ",
-            head!(),
-            " FROM tasks WHERE seq = (SELECT task FROM group_order
-              WHERE queue = ?1 AND name = ?2 AND grp = ?3 AND position IS NOT NULL ORDER BY position LIMIT 1)"
-        );
-        self.conn.query_optional(sql, params![self.queue.id, name, group], Head::read)
     }
 
     /// Makes the first task ready in each group of this queue that another task has left.
@@ -152,7 +155,7 @@ pub(super) fn with_merge_key(
     queue: &QueueName,
     key: &str,
 ) -> JobResult<BTreeMap<String, Vec<TaskId>>> {
-    let in_queue = "own.queue = (SELECT id FROM queues WHERE name = ?1) AND position IS NOT NULL";
+    let in_queue = "own.queue = (SELECT id FROM queues WHERE name = ?1) AND is_key = 1 AND position IS NOT NULL";
     let next_name = format!("SELECT min(name) FROM group_order own WHERE {in_queue} AND name > ?2");
     let members = format!(
         "SELECT seq, priority, enqueued_at FROM group_order own JOIN tasks ON seq = task
@@ -164,9 +167,8 @@ pub(super) fn with_merge_key(
     // The index is sorted by name before key, so this jumps from each name to the next.
     while let Some(next) = view.conn.query_one(&next_name, [queue.as_str(), &name], |row| row.get(0))? {
         name = next;
-        let Some(task) = name.strip_suffix('/') else { continue };
         for id in view.conn.query_all(&members, [queue.as_str(), &name, key], |row| LocalId::read(row, 0))? {
-            found.entry(task.to_owned()).or_default().push(id.in_queue(queue));
+            found.entry(name.clone()).or_default().push(id.in_queue(queue));
         }
     }
     Ok(found)

@@ -82,7 +82,7 @@ fn index_condition(search: &TaskSearch) -> String {
     if search.key.is_some() {
         return format!(
             "seq IN (SELECT task FROM keys WHERE substr(key, instr(key, '/') + 1) = ?4 AND until <> {MERGED}
-                     UNION ALL SELECT task FROM group_order WHERE grp = ?4 AND substr(name, -1) = '/')"
+                     UNION ALL SELECT task FROM group_order WHERE grp = ?4 AND is_key = 1)"
         );
     }
     let group = if search.group.is_some() { "grp || '' = ?3 AND grp IS NOT NULL" } else { "true" };
