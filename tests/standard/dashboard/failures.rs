@@ -240,7 +240,7 @@ async fn tasks_whose_worker_crashed_are_failing(w: &World) {
     let mut outcomes = OutcomeReport::default();
     for lost in w.store().claim(Claim { sweep: true, ..claim_request(0) }).await.unwrap().lost {
         let version = version_hash_of(lost.worker.as_ref().unwrap());
-        outcomes.add_failure(&lost.name, version, &Failure::new(ErrorKind::WorkerLost, ""));
+        outcomes.add_failure(CountedFailure::new(&lost.name, version, &Failure::new(ErrorKind::WorkerLost, "")));
     }
     outcomes.send(&*w.store(), &queue("default")).await.unwrap();
     open(w, "/").await.shows("Version 2.0 is failing").has("To be retried", "6");

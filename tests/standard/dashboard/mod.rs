@@ -22,6 +22,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::{HeaderMap, Request, request};
 use dtq::Client;
+use dtq::store::outcomes::CountedFailure;
 use dtq::store::outcomes::OutcomeReport;
 use dtq::store::{Claim, Measurement, Settlement, Transition, version_hash};
 use dtq::types::metrics::AttemptCounts;
@@ -212,7 +213,7 @@ async fn settle_on(w: &World, worker: &WorkerId, running: Vec<Delivery>, mut end
     let settlements = Vec::from_iter(running.into_iter().map(|delivery| {
         let transition = end(&delivery);
         match transition.failure() {
-            Some(failure) => report.add_failure(&delivery.task, &version, failure),
+            Some(failure) => report.add_failure(CountedFailure::new(&delivery.task, &version, failure)),
             None => report.add_successes(&delivery.task, &version, 1),
         }
         Settlement { delivery, transition }
@@ -246,7 +247,7 @@ async fn report(w: &World, task: &str, version: &str, succeeded: u64, failed: &[
     let (version, mut report) = (version_hash(version), OutcomeReport::default());
     report.add_successes(task, &version, succeeded);
     for (count, error) in failed {
-        (0..*count).for_each(|_| report.add_failure(task, &version, &failure(error)));
+        (0..*count).for_each(|_| report.add_failure(CountedFailure::new(task, &version, &failure(error))));
     }
     report.send(&*w.store(), &queue("default")).await.unwrap();
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use dtq::Client;
+use dtq::store::outcomes::CountedFailure;
 use dtq::store::outcomes::{self, OutcomeReport, Outcomes};
 use dtq::store::{Claim, Measurement, sampling};
 use dtq::types::ErrorKind;
@@ -147,8 +148,8 @@ async fn outcomes_are_read_once_for_a_week_by_task_version_and_error(w: &World) 
     align(w);
     let mut report = OutcomeReport::default();
     report.add_successes("a", "0001", 5);
-    report.add_failure("a", "0001", &failure("order 17 was declined"));
-    report.add_failure("a", "0002", &failure("timed out"));
+    report.add_failure(CountedFailure::new("a", "0001", &failure("order 17 was declined")));
+    report.add_failure(CountedFailure::new("a", "0002", &failure("timed out")));
     for other in ["ab", "a b", "A", "%"] {
         report.add_successes(other, "0001", 100);
     }

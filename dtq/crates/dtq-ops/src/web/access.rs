@@ -18,7 +18,7 @@ use uuid::Uuid;
 
 use super::Site;
 use super::errors::HttpError;
-use crate::web::submission::Namespace;
+use crate::common::keys::Namespace;
 
 /// What a visitor may do in the dashboard and the HTTP API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

@@ -8,47 +8,18 @@ use std::time::Duration;
 
 use dtq_core::internal::canonical::payload_hash;
 use dtq_core::store::StoreError;
-use dtq_core::types::{Idempotency, NewTask, Record, TaskId, WorkerInfo};
+use dtq_core::types::{Idempotency, NewTask, TaskId, WorkerInfo};
 use dtq_runtime::admin::enqueue_by_name::unknown_task_hint;
-use dtq_runtime::client::validation::RESERVED_KEY_PREFIX;
 use dtq_runtime::client::{Client, EnqueueError, Handle};
 use dtq_runtime::registry::definition::Definition;
 use serde_json::Value;
 
-use crate::common::keys::TOKEN_PREFIX;
+use crate::common::keys::{Namespace, TOKEN_PREFIX};
 use crate::common::overview::read_each;
 use crate::views::EnqueuedView;
 
 /// How long a token is remembered after the end of its task.
 const TOKEN_RETENTION: Duration = Duration::from_secs(300);
-
-/// The prefix of one submitter's idempotency keys and unique keys.
-///
-/// Keys of different namespaces never collide, so a submitter cannot find, replace or suppress another caller's task.
-/// The client refuses all other keys with such a prefix, so a task with one was enqueued by that submitter.
-pub(crate) struct Namespace(String);
-
-impl Namespace {
-    pub(crate) fn of(submitter: &str) -> Self {
-        // The encoded name has no colon, so one namespace is never the start of another.
-        let name: String = form_urlencoded::byte_serialize(submitter.as_bytes()).collect();
-        Self(format!("{RESERVED_KEY_PREFIX}{name}:"))
-    }
-
-    /// Returns true if this submitter has enqueued the task.
-    pub(crate) fn contains(&self, task: &Record) -> bool {
-        task.idempotency_key.as_ref().is_some_and(|key| key.starts_with(&self.0))
-    }
-
-    fn add_to_keys(&self, task: &mut NewTask) {
-        if let Some(idempotency) = &mut task.idempotency {
-            idempotency.key.insert_str(0, &self.0);
-        }
-        if let Some(unique) = &mut task.unique {
-            unique.key.insert_str(0, &self.0);
-        }
-    }
-}
 
 /// A task that is valid, and has an idempotency key.
 pub(crate) struct Submission {

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::hash::Hasher;
 use std::ops::Range;
+use std::time::Duration;
 
 use dtq_core::internal::join_boxed;
 use dtq_core::store::point_text::MAXIMA;
@@ -18,6 +19,9 @@ use super::error_pattern::pattern_of;
 /// Messages can have any number of patterns, so a point is a count-min sketch. It has two halves with this many cells,
 /// and each error counts in one cell of each. One in a thousand other errors has the same two.
 const HALF: usize = 32;
+
+/// A rate limit that lasts this long counts as a failure, like a circuit breaker that opens.
+pub const LONG_RATE_LIMIT: Duration = Duration::from_mins(5);
 
 /// A cell belongs to another error if its share of all failures exceeds that of the examples by this much.
 const FOREIGN_SHARE: f64 = 0.1;
@@ -40,12 +44,16 @@ impl Outcomes {
         self.0[index] = self.0[index].saturating_add(count);
     }
 
+    /// Returns false if all failures of a kind count as one error. The message of a lost attempt names its worker.
+    pub fn counts_by_pattern(kind: ErrorKind) -> bool {
+        kind != ErrorKind::WorkerLost
+    }
+
     /// Returns one cell of each half.
     fn cells_of(kind: ErrorKind, pattern: &str) -> [usize; 2] {
         let mut hasher = FnvHasher::default();
         hasher.write(kind.as_str().as_bytes());
-        // That message names the worker.
-        hasher.write(if kind == ErrorKind::WorkerLost { &[] } else { pattern.as_bytes() });
+        hasher.write(if Self::counts_by_pattern(kind) { pattern.as_bytes() } else { &[] });
         let [low, _, _, _, _, middle, ..] = hasher.finish().to_le_bytes().map(|byte| usize::from(byte) % HALF);
         [low, HALF + middle].map(|cell| Self::FIRST_CELL + cell)
     }
@@ -79,7 +87,9 @@ impl Outcomes {
     /// out the cells that have a clearly larger share of `all` failures than of those.
     pub fn failures_like(examples: &[&Failure], all: &[&Self]) -> impl Fn(&Self) -> u64 + use<> {
         let (mut known, mut total) = (Self::default(), Self::default());
-        examples.iter().for_each(|failure| known.add_failure(failure));
+        examples
+            .iter()
+            .for_each(|failure| known.add_failure(Self::cells_of(failure.kind, &pattern_of(&failure.message))));
         for (index, count) in all.iter().flat_map(|outcomes| outcomes.0.iter().enumerate()) {
             total.add(index, *count);
         }
@@ -89,11 +99,25 @@ impl Outcomes {
         move |own| cells.iter().map(|cell| own.get(*cell)).fold(0, u64::saturating_add).min(own.failures())
     }
 
-    fn add_failure(&mut self, failure: &Failure) {
-        let [one, other] = Self::cells_of(failure.kind, &pattern_of(&failure.message));
+    fn add_failure(&mut self, [one, other]: [usize; 2]) {
         for index in [Self::ATTEMPTS, Self::FAILURES, one, other] {
             self.add(index, 1);
         }
+    }
+}
+
+fn series_name(task: &str, version_hash: &str) -> String {
+    format!("{task} {version_hash}")
+}
+
+/// A failed attempt, in a form that is quick to add while a lock is held.
+#[derive(Debug)]
+pub struct CountedFailure(String, [usize; 2]);
+
+impl CountedFailure {
+    /// Finds the series and the cells in which a failure counts.
+    pub fn new(task: &str, version_hash: &str, failure: &Failure) -> Self {
+        Self(series_name(task, version_hash), Outcomes::cells_of(failure.kind, &pattern_of(&failure.message)))
     }
 }
 
@@ -102,18 +126,14 @@ impl Outcomes {
 pub struct OutcomeReport(BTreeMap<String, Outcomes>);
 
 impl OutcomeReport {
-    fn of(&mut self, task: &str, version_hash: &str) -> &mut Outcomes {
-        self.0.entry(format!("{task} {version_hash}")).or_default()
-    }
-
     /// Counts attempts that have succeeded.
     pub fn add_successes(&mut self, task: &str, version_hash: &str, count: u64) {
-        self.of(task, version_hash).add(Outcomes::ATTEMPTS, count);
+        self.0.entry(series_name(task, version_hash)).or_default().add(Outcomes::ATTEMPTS, count);
     }
 
     /// Counts an attempt that has failed.
-    pub fn add_failure(&mut self, task: &str, version_hash: &str, failure: &Failure) {
-        self.of(task, version_hash).add_failure(failure);
+    pub fn add_failure(&mut self, CountedFailure(series, cells): CountedFailure) {
+        self.0.entry(series).or_default().add_failure(cells);
     }
 
     /// Adds the outcomes to the series of a queue.
@@ -149,7 +169,7 @@ pub fn resolutions(now: Timestamp) -> [(Resolution, Range<Timestamp>); 3] {
 /// Reads the outcomes of a task in the last week, in any order.
 pub async fn read(store: &dyn Store, queue: &QueueName, task: &str, now: Timestamp) -> Result<Vec<OutcomePoint>> {
     let read_part = async |(span, part): (Resolution, Range<Timestamp>)| -> Result<Vec<_>> {
-        let of = SeriesSelector::Prefix(format!("{task} "));
+        let of = SeriesSelector::Prefix(series_name(task, ""));
         let stored = store.series(SeriesQuery { queue: queue.clone(), of, span, intervals: span.points }).await?;
         let point = |(name, at, numbers): (String, Timestamp, Vec<u64>)| {
             let (_, version_hash) = name.rsplit_once(' ').filter(|(own, _)| *own == task && part.contains(&at))?;

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use dtq_core::internal::{ids, sorted_distinct};
 use dtq_core::store::StoreError;
-use dtq_core::types::{ErrorKind, ProgramVersion, QueueName, Timestamp};
+use dtq_core::types::{ProgramVersion, QueueName, Timestamp};
 use dtq_runtime::admin::outcomes::{self, OutcomePoint, Outcomes};
 use dtq_runtime::client::Client;
 
@@ -55,7 +55,7 @@ impl<'a> History<'a> {
 
     /// Returns a function that counts the failures with the error of some tasks.
     pub(super) fn counter(&self, names: &[String], alike: &Alike<'_>) -> Box<dyn Fn(&Outcomes) -> u64 + Sync> {
-        if alike.pattern.is_some() || alike.kind == ErrorKind::WorkerLost {
+        if alike.pattern.is_some() || !Outcomes::counts_by_pattern(alike.kind) {
             return Box::new(Outcomes::failures_with(alike.kind, alike.pattern.as_deref().unwrap_or_default()));
         }
         let examples = Vec::from_iter(alike.tasks.iter().filter_map(|task| task.last_failure.as_ref()));
@@ -90,8 +90,9 @@ impl<'a> History<'a> {
 
         let has_worked = |version: &usize| {
             let own = points.iter().filter(|point| self.version_of(point) == Some(*version));
-            own.map(|point| point.outcomes.attempts() as f64 - 2.0 * point.outcomes.failures() as f64).sum::<f64>()
-                > 0.0
+            let all =
+                own.map(|point| Tally { attempts: point.outcomes.attempts(), failures: point.outcomes.failures() });
+            rule::sum(&Vec::from_iter(all)).share() < 0.5
         };
         let named = |version: usize| self.overview.versions[version].clone();
         let suspect = version.map(named);

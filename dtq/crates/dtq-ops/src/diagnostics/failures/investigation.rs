@@ -8,7 +8,7 @@ use dtq_core::internal::sorted_distinct;
 use dtq_core::store::StoreError;
 use dtq_core::types::{ErrorKind, ScheduleOrigin, Status, TaskSummary, Timestamp};
 use dtq_runtime::admin::TaskFilter;
-use dtq_runtime::admin::outcomes::Outcomes;
+use dtq_runtime::admin::outcomes::{LONG_RATE_LIMIT, Outcomes};
 use dtq_runtime::client::Client;
 
 use super::error::{CommonError, ErrorState, Selection};
@@ -17,22 +17,25 @@ use super::history::History;
 use super::sample::{MIN_FAILURES, Sample, failed_at, is_stuck, names_of};
 use super::{isolation, steps};
 use crate::common::groups::queued_in;
-use crate::common::overview::{Overview, QueueState};
+use crate::common::overview::{CheckDepth, Overview, QueueState};
 
-/// The number of errors on the Failures page. Records are read only for this many errors of a queue, the latest first.
+/// The number of errors on the Failures page. A view that is refreshed reads records only for this many errors of a
+/// queue, the latest first.
 pub(crate) const MAX_SHOWN: usize = 30;
 
-/// A single task that has been failing for this long needs a person.
+/// A single task that has been failing for this long needs a person, as after a [`LONG_RATE_LIMIT`].
 const LONG_FAILURE: Duration = Duration::from_mins(30);
-
-/// So does one that a service has refused for this long.
-const LONG_RATE_LIMIT: Duration = Duration::from_mins(5);
 
 /// So does one that has lost its worker in this attempt. A deployment may kill it once.
 const CRASH_LOOP_ATTEMPT: u32 = 3;
 
 /// An error that has left nothing to retry is over after this time without failures, even if no task has run since.
 pub(super) const LONG_QUIET: Duration = Duration::from_mins(5);
+
+/// Returns for how many errors of a queue records are read, and for how many task names the outcomes.
+pub(super) fn max_inspected(overview: &Overview) -> usize {
+    if overview.depth == CheckDepth::Light { MAX_SHOWN } else { usize::MAX }
+}
 
 /// The search for the errors of one queue.
 pub(super) struct Investigation<'a> {
@@ -70,16 +73,15 @@ impl Investigation<'_> {
             let is_remainder = error.count < MIN_FAILURES
                 && !separate.contains(&error.example)
                 && groups.separate.values().flatten().any(|task| error.names.contains(&task.task));
+            let reads_records = errors.len() < max_inspected(self.overview);
             if !is_remainder {
-                let has_versions = self.overview.versions.len() > 1
-                    && !(errors.len() < MAX_SHOWN && steps::is_passed_on(self.client, &error).await);
-                self.add_outage(&mut error, alike, has_versions);
+                let may_blame = self.overview.versions.len() > 1
+                    && !(reads_records && steps::is_passed_on(self.client, &error).await);
+                self.add_outage(&mut error, alike, may_blame);
             }
-            if errors.len() < MAX_SHOWN {
-                error.is_stranded = self.is_stranded(&mut error, alike).await?;
-                if error.steps + error.failed_steps > 0 {
-                    steps::inspect(self.client, &mut error, &alike.tasks).await?;
-                }
+            error.is_stranded = self.is_stranded(&mut error, alike, reads_records).await?;
+            if reads_records && error.steps + error.failed_steps > 0 {
+                steps::inspect(self.client, &mut error, &alike.tasks).await?;
             }
             let is_isolated =
                 error.group.is_some() && error.names.iter().all(|name| groups.healthy_names.contains(&**name));
@@ -190,16 +192,16 @@ impl Investigation<'_> {
         })
     }
 
-    /// Applies the rule. An outage that is over concerns only the tasks that it has left behind. `has_versions` is
+    /// Applies the rule. An outage that is over concerns only the tasks that it has left behind. `may_blame` is
     /// false if the versions of the tasks' workers cannot explain the error.
-    fn add_outage(&self, error: &mut CommonError, alike: &Alike<'_>, has_versions: bool) {
+    fn add_outage(&self, error: &mut CommonError, alike: &Alike<'_>, may_blame: bool) {
         let count = self.history.counter(&error.names, alike);
-        if has_versions {
+        if may_blame {
             error.versions = self.history.versions_with(&error.names, &count, self.horizon);
         }
         let earliest = if error.is_partial { Some(self.horizon) } else { error.first_failure_at };
         // An error of a single tenant may well begin during a deployment.
-        let outage = self.history.outage(&error.names, &count, has_versions && error.group.is_none());
+        let outage = self.history.outage(&error.names, &count, may_blame && error.group.is_none());
         error.outage = outage.filter(|outage| !outage.is_over || earliest.is_some_and(|at| at < outage.time.end));
         let Some(outage) = &error.outage else { return };
         if error.is_partial || alike.tasks.iter().any(|task| task.attempt > 1) {
@@ -208,19 +210,20 @@ impl Investigation<'_> {
     }
 
     /// Returns true if a single task needs a person, however many others succeed. Also notes when it began to fail.
-    async fn is_stranded(&self, error: &mut CommonError, alike: &Alike<'_>) -> Result<bool, StoreError> {
+    async fn is_stranded(
+        &self,
+        error: &mut CommonError,
+        alike: &Alike<'_>,
+        reads_record: bool,
+    ) -> Result<bool, StoreError> {
         let is_rate_limited = alike.kind == ErrorKind::RateLimited;
         let waiting = alike.tasks.iter().filter(|task| is_stuck(task) || is_rate_limited && !task.status.is_terminal());
         let since = match waiting.max_by_key(|task| (task.attempt, Reverse(task.status_since))) {
             Some(task) if !is_rate_limited => {
                 // A record keeps only the latest attempts.
-                let attempts = self.client.get(&task.id).await?.map(|task| task.attempts).unwrap_or_default();
-                Some(
-                    attempts
-                        .iter()
-                        .rfind(|attempt| attempt.number == 1)
-                        .map_or(task.enqueued_at, |first| first.ended_at),
-                )
+                let record = if reads_record { self.client.get(&task.id).await? } else { None };
+                let first = record.iter().flat_map(|task| &task.attempts).rfind(|attempt| attempt.number == 1);
+                Some(first.map_or(task.enqueued_at, |first| first.ended_at))
             }
             task => task.and_then(|task| task.status_since),
         };

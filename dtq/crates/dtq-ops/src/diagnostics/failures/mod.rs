@@ -27,9 +27,10 @@ use dtq_runtime::registry::definition::Definition;
 pub(crate) use error::PauseScope;
 pub(crate) use error::{CommonError, ErrorState, Selection};
 use history::{History, Outage};
+#[cfg(feature = "web")]
 pub(crate) use investigation::MAX_SHOWN;
-use investigation::{Investigation, LONG_QUIET};
-use sample::{Sample, failed_at, failed_lately};
+use investigation::{Investigation, LONG_QUIET, max_inspected};
+use sample::{Sample, examples, failed_at, failed_lately};
 
 use crate::common::overview::{CheckDepth, Overview, QueueState, read_each};
 
@@ -101,7 +102,8 @@ async fn errors_of(client: &Client, overview: &Overview, queue: &QueueState) -> 
         old = recent.add_finished(client, queue, size, horizon, overview.depth).await?;
     }
 
-    let names = failing_names(client, queue, &recent).await?;
+    let mut names = failing_names(client, queue, &recent).await?;
+    names.truncate(max_inspected(overview));
     let history = History::read(client, overview, &queue.name, names.clone()).await?;
     let investigation = Investigation { client, overview, queue, history: &history, horizon };
     let mut errors = investigation.recent_errors(&recent).await?;
@@ -111,8 +113,9 @@ async fn errors_of(client: &Client, overview: &Overview, queue: &QueueState) -> 
         errors.extend(investigation.old_errors(&Sample::read_expired(client, queue).await?));
     }
     errors.sort_by_key(CommonError::urgency);
-    let shown = if overview.depth == CheckDepth::Light { MAX_SHOWN } else { usize::MAX };
-    for error in errors.iter_mut().take(shown).filter(|error| error.has_workflows && error.can_requeue) {
+    for error in
+        errors.iter_mut().take(max_inspected(overview)).filter(|error| error.has_workflows && error.can_requeue)
+    {
         let is_selected = |task: &&TaskSummary| error.dead_letters.filter.matches(task, overview.now());
         let letters = Vec::from_iter(recent.tasks.iter().chain(&old.tasks).filter(is_selected));
         check_requeue(client, error, &letters).await?;
@@ -148,15 +151,13 @@ async fn failing_names(client: &Client, queue: &QueueState, sample: &Sample) -> 
     tasks.sort_by_key(|task| failed_at(task).map(Reverse));
     let mut seen = HashSet::new();
     let all = names.iter().chain(tasks.iter().map(|task| &task.task));
-    Ok(all.filter(|name| seen.insert(*name)).take(MAX_SHOWN).cloned().collect())
+    Ok(all.filter(|name| seen.insert(*name)).cloned().collect())
 }
 
 /// Finds out whether a plain requeue applies to the dead letters of an error, from the histories of a few.
 async fn check_requeue(client: &Client, error: &mut CommonError, letters: &[&TaskSummary]) -> Result<(), StoreError> {
-    const EXAMPLES: usize = 5;
-
     let (mut refusal, mut can_requeue) = (None, false);
-    for letter in letters.iter().step_by(letters.len().div_ceil(EXAMPLES).max(1)) {
+    for letter in examples(letters) {
         let own = if letter.policy.workflow { client.requeue_refusal(&letter.id).await? } else { None };
         can_requeue |= own.is_none();
         refusal = refusal.or(own);

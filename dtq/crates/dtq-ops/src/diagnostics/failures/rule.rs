@@ -142,12 +142,12 @@ fn evidence(higher: Tally, lower: Tally) -> f64 {
     if higher.share() > lower.share() { higher.deviation_from(common) + lower.deviation_from(common) } else { 0.0 }
 }
 
-fn sum(series: &[Tally]) -> Tally {
+pub(super) fn sum(series: &[Tally]) -> Tally {
     series.iter().fold(Tally::default(), |sum, tally| sum + *tally)
 }
 
 impl Tally {
-    fn share(self) -> f64 {
+    pub(super) fn share(self) -> f64 {
         self.failures as f64 / self.attempts.max(1) as f64
     }
 

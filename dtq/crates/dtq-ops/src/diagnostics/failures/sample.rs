@@ -175,6 +175,11 @@ pub(super) fn names_of(tasks: &[&TaskSummary]) -> Vec<String> {
     names
 }
 
+/// Returns up to five evenly spaced tasks, whose records or histories stand for all.
+pub(super) fn examples<T>(tasks: &[T]) -> impl Iterator<Item = &T> {
+    tasks.iter().step_by(tasks.len().div_ceil(5).max(1))
+}
+
 /// Returns when a task failed. That is unknown while its retry is queued or running.
 pub(super) fn failed_at(task: &TaskSummary) -> Option<Timestamp> {
     if matches!(task.status, Status::Retrying | Status::Delayed) { task.status_since } else { task.finished_at }

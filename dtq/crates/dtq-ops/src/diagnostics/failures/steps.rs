@@ -6,9 +6,7 @@ use dtq_runtime::client::Client;
 use dtq_runtime::workflow::HistoryEventState;
 
 use super::error::CommonError;
-
-/// The number of steps whose workflows are read for one error.
-const EXAMPLES: usize = 4;
+use super::sample::examples;
 
 /// Finds out whether the tasks with an error are cleanups, and otherwise whether their workflows have handled it.
 pub(super) async fn inspect(
@@ -25,7 +23,7 @@ pub(super) async fn inspect(
         };
         error.unfinished_saga = workflow_of(client, Some(example)).await?.filter(is_waiting).map(|saga| saga.id);
     } else if !error.is_cleanup && error.failed_steps > 0 {
-        for step in tasks.iter().step_by(tasks.len().div_ceil(EXAMPLES).max(1)) {
+        for step in examples(tasks) {
             let Some(workflow) = workflow_of(client, client.get(&step.id).await?).await? else { continue };
             // A saga that could not clean up has an error of its own.
             error.is_handled = !matches!(workflow.status, Status::Failed | Status::DeadLettered)

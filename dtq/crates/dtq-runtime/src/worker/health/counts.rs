@@ -9,13 +9,10 @@ use dtq_core::store::{LostAttempt, Measurement, Store, Suspension, SuspensionKin
 use dtq_core::types::{AttemptCounts, Delivery, ErrorKind, Failure, QueueName, Status};
 use tokio_util::sync::CancellationToken;
 
-use crate::admin::outcomes::OutcomeReport;
+use crate::admin::outcomes::{CountedFailure, LONG_RATE_LIMIT, OutcomeReport};
 
 /// How often a worker sends its counts.
 const INTERVAL: Duration = Duration::from_secs(10);
-
-/// A rate limit that lasts this long counts as a failure, like a circuit breaker that opens.
-const LONG_COOLDOWN: Duration = Duration::from_mins(5);
 
 /// Counts by queue and task name.
 pub type ByTask = BTreeMap<QueueName, BTreeMap<String, AttemptCounts>>;
@@ -40,22 +37,29 @@ impl AttemptMetrics {
         Self { version_hash: ids::version_hash(version), state: Mutex::default() }
     }
 
-    fn failed(&self, queue: &QueueName, task: &str, version_hash: &str, failure: &Failure) {
-        lock(&self.state).outcomes.entry(queue.clone()).or_default().add_failure(task, version_hash, failure);
-    }
-
-    fn change(&self, queue: &QueueName, task: &str, change: impl FnOnce(&mut AttemptCounts)) {
-        let unsent = &mut lock(&self.state).unsent;
+    /// Changes the counts of a task name, and counts a failure on the version with that hash.
+    fn change(
+        &self,
+        queue: &QueueName,
+        task: &str,
+        failure: Option<(&str, &Failure)>,
+        change: impl FnOnce(&mut AttemptCounts),
+    ) {
+        let failure = failure.map(|(version_hash, failure)| CountedFailure::new(task, version_hash, failure));
+        let State { unsent, outcomes, .. } = &mut *lock(&self.state);
         // `entry` needs owned keys, so it is used only for a name's first attempt in each `INTERVAL`.
         match unsent.get_mut(queue).and_then(|tasks| tasks.get_mut(task)) {
             Some(counts) => change(counts),
             None => change(unsent.entry(queue.clone()).or_default().entry(task.to_owned()).or_default()),
         }
+        if let Some(failure) = failure {
+            outcomes.entry(queue.clone()).or_default().add_failure(failure);
+        }
     }
 
     /// Records how long a task function ran, and how long its task waited. A batch counts once, with its first task.
     pub(crate) fn ran(&self, delivery: &Delivery, task: &str, time: Duration) {
-        self.change(delivery.lease.task_id.queue(), task, |counts| {
+        self.change(delivery.lease.task_id.queue(), task, None, |counts| {
             counts.waits.record(delivery.claimed_at.since(delivery.ready_at));
             counts.durations.record(time);
         });
@@ -78,25 +82,25 @@ impl AttemptMetrics {
             | Transition::Dropped { .. }
             | Transition::RateLimited { .. } => |counts| counts.other += 1,
         };
-        self.change(delivery.lease.task_id.queue(), task, count);
         let is_expected = match transition {
-            Transition::RateLimited { delay, .. } => *delay < LONG_COOLDOWN,
+            Transition::RateLimited { delay, .. } => *delay < LONG_RATE_LIMIT,
             other => matches!(other, Transition::Postpone { .. }),
         };
-        if let Some(failure) = transition.failure().filter(|_| !is_expected) {
-            self.failed(delivery.lease.task_id.queue(), task, &self.version_hash, failure);
-        }
+        let failure = transition.failure().filter(|_| !is_expected).map(|failure| (&*self.version_hash, failure));
+        self.change(delivery.lease.task_id.queue(), task, failure, count);
     }
 
     /// Counts an attempt of another worker that a claim found lost.
     pub(crate) fn lost(&self, attempt: &LostAttempt) {
-        self.change(attempt.task.queue(), &attempt.name, |counts| match attempt.status {
-            Status::Failed | Status::DeadLettered => counts.failed += 1,
-            Status::Queued => counts.retried += 1,
-            _ => counts.other += 1,
-        });
         let version_hash = attempt.worker.as_ref().map_or("", ids::version_hash_of);
-        self.failed(attempt.task.queue(), &attempt.name, version_hash, &Failure::new(ErrorKind::WorkerLost, ""));
+        let failure = Failure::new(ErrorKind::WorkerLost, "");
+        self.change(attempt.task.queue(), &attempt.name, Some((version_hash, &failure)), |counts| {
+            match attempt.status {
+                Status::Failed | Status::DeadLettered => counts.failed += 1,
+                Status::Queued => counts.retried += 1,
+                _ => counts.other += 1,
+            }
+        });
     }
 
     /// Returns the counts since the worker started.

@@ -48,21 +48,21 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
     let options = Vec::from_iter(OfChange::all().map(|option| (option.name, visit.fields.text(option.name))));
     let options = Vec::from_iter(options.into_iter().filter(|(_, value)| !value.is_empty()));
     let is_change = visit.fields.text("action") == "change";
-    let action = visit.fields.action(&visit.client());
-    let unchanged = Action::Change(CheckedChanges::default());
-    let statuses = statuses_for(if is_change { unchanged } else { visit.fields.action(&visit.client())? }, &filter);
+    let (action, error) = match visit.fields.action(&visit.client()) {
+        Ok(action) => (action, None),
+        Err(error) if is_change => (Action::Change(CheckedChanges::default()), Some(error)),
+        Err(error) => return Err(error),
+    };
+    let statuses = statuses_for(action, &filter);
     let described = long_fact("Filter", html! { code { (filter) } });
     // The tasks that a change applies to depend on its options, so it asks for those first.
-    if is_change && !statuses.is_empty() && (options.is_empty() || action.is_err()) {
+    if is_change && !statuses.is_empty() && (options.is_empty() || error.is_some()) {
         let is_submitted = visit.fields.get("priority").is_some();
-        let error = match action {
-            _ if options.is_empty() => is_submitted.then(|| HttpError::invalid("fill in at least one field")),
-            action => action.err(),
-        };
+        let no_option = is_submitted.then(|| HttpError::invalid("fill in at least one field"));
+        let error = if options.is_empty() { no_option } else { error };
         let page = page("What should change?", described, options_form(&visit, error.as_ref()));
         return Ok(Page { status: error.map_or(page.status, |error| error.status()), ..page });
     }
-    let action = action.unwrap_or(unchanged);
     let nothing = format!("No task would be {}.", action.past_participle());
     if statuses.is_empty() {
         let suitable = Vec::from_iter(action.statuses().iter().map(ToString::to_string));
