@@ -709,7 +709,7 @@ async fn inline_finishes_anyway(ctx: &Context) {
 #[dtq::task]
 async fn flow_inline_blocked_meanwhile(flow: &Flow) {
     let step = flow.run(inline_finishes_anyway::enqueue());
-    flow.run(inline_note::enqueue("before".into())).await.unwrap();
+    flow.signal(GO).await;
     let _ = tokio::join!(step, flow.run(inline_note::enqueue("refused".into()).delay(HOUR)));
 }
 
@@ -733,8 +733,10 @@ async fn a_step_that_succeeds_while_its_workflow_is_stopped_keeps_its_text(w: &W
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
     let handle = flow_inline_blocked_meanwhile::enqueue().on(&fixture.client).await.unwrap();
+    eventually("the step runs", async || log(&handle).await.pop()).await;
+    handle.signal(GO, ()).await.unwrap();
     blocked(&handle).await;
-    assert_eq!(states(&fixture, &handle, HistoryEventKind::Step).await, [HistoryEventState::Done; 2]);
+    assert_eq!(states(&fixture, &handle, HistoryEventKind::Step).await, [HistoryEventState::Done]);
     assert_eq!(log(&handle).await, ["whole"]);
     worker.stop().await;
 }
