@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dtq::WorkerConfig;
 use dtq::types::Backoff;
 use dtq::types::subscriber::SubscriptionForm;
 use dtq_tests::{RedisServer, eventually};
@@ -77,6 +78,19 @@ async fn channel_over_the_cap_is_published_to_the_dead_letters() {
     fixture.counts(&worker, |stats| stats.dead_lettered, 1).await;
     assert!(fixture.settling(&mut monitor)[1].starts_with("PUBLISH dead dtq/1\\ndtq-source: orders\\n"));
     assert!(worker.stop().await.drained);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn channel_messages_that_a_shutdown_leaves_unfinished_become_dead_letters() {
+    let fixture = SubscriberFixture::new();
+    let config = WorkerConfig::new().concurrency(1).drain_timeout(Duration::from_millis(10));
+    let worker = fixture.worker_of(config, reading(SubscriptionForm::Channel, KEY)).await;
+    publish(&fixture.server, "PUBLISH", KEY, "wait");
+    fixture.handled("wait #1").await;
+    (0..3).for_each(|_| assert_eq!(publish(&fixture.server, "PUBLISH", KEY, "ack"), 1));
+    assert!(!worker.stop().await.drained);
+    let dead = fixture.list("{orders}:dead");
+    assert_eq!(dead.iter().filter(|letter| letter.contains("its worker has stopped")).count(), 4, "{dead:?}");
 }
 
 /// The number of subscribers.

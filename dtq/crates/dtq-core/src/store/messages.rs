@@ -63,6 +63,11 @@ pub trait Consumer: Send + Sync + 'static {
     /// When the server fails. The next call creates a missing source again.
     async fn read(&self, max: usize, block: Duration) -> Result<Vec<Incoming>>;
 
+    /// Ends the reading. Returns the messages that a channel has delivered, and that no read has returned.
+    async fn stop_reading(&self) -> Vec<Incoming> {
+        Vec::new()
+    }
+
     /// Settles one message.
     ///
     /// # Errors

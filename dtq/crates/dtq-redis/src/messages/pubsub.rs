@@ -156,6 +156,15 @@ impl Consumer for ChannelConsumer {
         Ok(found.into_iter().filter_map(|info| self.message(info)).collect())
     }
 
+    async fn stop_reading(&self) -> Vec<Incoming> {
+        let Some(mut listening) = self.listening.lock().await.take() else { return Vec::new() };
+        // The reply follows the messages that are on their way.
+        let _ =
+            self.connections.run_blocking(READ, &mut listening.connection, &redis::cmd("PING"), Duration::ZERO).await;
+        listening.messages.close();
+        std::iter::from_fn(|| listening.messages.try_recv().ok()).filter_map(|info| self.message(info)).collect()
+    }
+
     async fn settle(&self, message: &Incoming, disposition: &Disposition) -> Result<AckOutcome> {
         match disposition {
             Disposition::Dead { kind, reason } => {

@@ -17,13 +17,17 @@ use crate::subscriber::Settle;
 use crate::worker::health::subscriber_stats::SubscriberStats;
 
 /// Settles a message. Retries until the server applies it or the worker has stopped.
-pub(crate) async fn settle(subscription: &Arc<Subscription>, message: &Incoming, disposition: Disposition) {
+pub(crate) async fn settle(subscription: &Arc<Subscription>, message: &Incoming, mut disposition: Disposition) {
+    let def = subscription.def();
+    // A channel cannot take a message back: a copy would also reach the subscribers that have handled it.
+    if disposition == Disposition::Release && def.form.is_channel() {
+        disposition = Disposition::Dead { kind: ErrorKind::Cancelled, reason: "its worker has stopped".into() };
+    }
     if disposition == Disposition::Release && subscription.worker.stopping.is_cancelled() {
         // Otherwise a pending read of this worker could receive the message again.
         subscription.reader_stopped.cancelled().await;
     }
 
-    let def = subscription.def();
     let delayed_copy = match &disposition {
         Disposition::Later { delay, counted } if def.retries_in_process() => Some((*delay, *counted)),
         _ => None,

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use dtq_core::store::messages::Disposition;
 use dtq_core::store::{BATCH, Result};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::MAX_BLOCK;
 use super::subscription::Subscription;
+use super::{MAX_BLOCK, acknowledge};
 use crate::worker::health::observer::CallObserver;
 use crate::worker::health::readiness::LoopMonitor;
 
@@ -50,6 +51,9 @@ impl Reader {
                     stopping.run_until_cancelled(tokio::time::sleep(pause)).await;
                 }
             }
+        }
+        for message in self.subscription.consumer.stop_reading().await {
+            acknowledge::settle(&self.subscription, &message, Disposition::Release).await;
         }
     }
 
