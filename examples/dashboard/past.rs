@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use dtq::store::outcomes::OutcomeReport;
+use dtq::store::outcomes::{CountedFailure, OutcomeReport};
 use dtq::types::limits::LimitChanges;
 use dtq::types::metrics::AttemptCounts;
 use dtq::types::worker::{WorkerId, WorkerInfo};
@@ -107,7 +107,7 @@ async fn end_attempts(client: &Client, running: Vec<Delivery>, version: &str) ->
         counts.waits.record(delivery.claimed_at.since(delivery.ready_at));
         counts.durations.record(if failure.is_some() { CONNECT_TIMEOUT } else { Duration::from_millis(300) });
         match &failure {
-            Some(failure) => outcomes.add_failure(&delivery.task, &version_hash(version), failure),
+            Some(failure) => outcomes.add_failure(CountedFailure::new(&delivery.task, &version_hash(version), failure)),
             None => outcomes.add_successes(&delivery.task, &version_hash(version), 1),
         }
         let is_last = delivery.policy.is_last_attempt(delivery.lease.attempt);
