@@ -221,9 +221,6 @@ impl Keys<'_> {
                 ),
             );
         }
-        if let Some(set) = params::arguments(self.params).find(|argument| types::mentions(&argument.ty, "HashSet")) {
-            errors.at(&set.ty, "equal `HashSet`s have different orders, so their keys would differ: use a `BTreeSet`");
-        }
         (
             quote!(#private::ALL_ARGUMENTS),
             quote!(#private::key_of_arguments(&#private::Task::to_payload(self).unwrap_or_default())),

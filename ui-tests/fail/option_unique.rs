@@ -51,11 +51,6 @@ async fn adjacent(order: u64, part: u64) {
     let _ = (order, part);
 }
 
-#[dtq::task(unique)]
-async fn with_set(tags: std::collections::HashSet<u32>) {
-    let _ = tags;
-}
-
 fn main() {
     let _ = (typo::enqueue(1), field::enqueue(1), empty::enqueue(1));
 }

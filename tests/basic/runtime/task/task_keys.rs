@@ -171,13 +171,18 @@ struct TaggedPage {
 #[dtq::task(unique)]
 async fn indexes_tagged_pages(_pages: Vec<TaggedPage>) {}
 
-#[dtq::task(unique = "all")]
-async fn counts_tagged_pages(_pages: Vec<TaggedPage>) {}
+#[dtq::task(idempotency_key = "{site}")]
+async fn counts_tagged_pages(_site: u32, _pages: Vec<TaggedPage>) {}
 
-async fn a_key_of_all_arguments_refuses_a_nested_hash_set(w: &World) {
-    let error = indexes_tagged_pages::enqueue(vec![TaggedPage::default()]).on(&w.client()).await.unwrap_err();
-    assert!(error.to_string().contains("use a `BTreeSet`"), "{error}");
-    counts_tagged_pages::enqueue(vec![TaggedPage::default()]).on(&w.client()).await.unwrap();
+async fn calls_with_equal_hash_sets_are_equal(w: &World) {
+    let client = w.client();
+    let pages = || vec![TaggedPage { tags: (0..50).collect() }];
+    let first = indexes_tagged_pages::enqueue(pages()).on(&client).await.unwrap();
+    assert_eq!(indexes_tagged_pages::enqueue(pages()).on(&client).await.unwrap().id(), first.id());
+
+    counts_tagged_pages::enqueue(7, pages()).on(&client).await.unwrap();
+    let error = counts_tagged_pages::enqueue(7, pages()).on(&client).await.unwrap_err();
+    assert!(matches!(error, EnqueueError::InProgress { .. }), "{error}");
 }
 
 async fn a_corrected_call_learns_that_the_task_of_its_key_has_failed(w: &World) {
@@ -209,7 +214,7 @@ async fn a_task_cannot_be_skipped_as_a_duplicate_of_its_caller(w: &World) {
 on_all_stores! {
     a_corrected_call_learns_that_the_task_of_its_key_has_failed,
     a_task_cannot_be_skipped_as_a_duplicate_of_its_caller,
-    a_key_of_all_arguments_refuses_a_nested_hash_set,
+    calls_with_equal_hash_sets_are_equal,
     a_key_of_all_arguments_does_not_serialize_them_again,
     a_call_for_a_fixed_time_moves_its_task_in_any_status,
     a_task_that_is_being_cancelled_absorbs_no_call,

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde::ser::Error as _;
 
 use super::decode_errors::without_values;
-use super::lossy_values;
+use super::faithful::Faithful;
 
 /// The maximum nesting of arrays and objects within a value. `serde_json` writes more, but does not decode it.
 pub const MAX_DEPTH: usize = 127;
@@ -63,13 +63,11 @@ pub fn json(value: &impl Serialize) -> String {
 
 /// Like [`encode`], with the types of `serde_json`.
 pub(crate) fn to_json<T: Serialize + ?Sized>(value: &T) -> serde_json::Result<Vec<u8>> {
-    let json = serde_json::to_vec(value)?;
+    let json = serde_json::to_vec(&Faithful::new(value))?;
     if is_deeper_than(&json, MAX_DEPTH) {
         let message = format!("it is nested more than {MAX_DEPTH} levels deep, and could not be decoded");
         return Err(serde_json::Error::custom(message));
     }
-    let is_key = false;
-    lossy_values::check(value, &json, is_key)?;
     Ok(json)
 }
 

@@ -9,10 +9,10 @@ pub mod codec;
 pub mod counts;
 pub mod decode_errors;
 pub mod failpoint;
+pub mod faithful;
 mod futures;
 pub mod ids;
 pub mod labels;
-pub mod lossy_values;
 #[cfg(feature = "simulation")]
 pub mod simulation;
 #[cfg(not(feature = "simulation"))]

@@ -8,8 +8,9 @@
 use std::borrow::Cow;
 use std::{fmt, io};
 
+use dtq_core::internal::canonical;
 use dtq_core::internal::codec::DecodingStored;
-use dtq_core::internal::{canonical, lossy_values};
+use dtq_core::internal::faithful::Faithful;
 use dtq_core::types::cut;
 use serde::de::{DeserializeOwned, Deserializer, Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Serialize, forward_to_deserialize_any};
@@ -58,15 +59,13 @@ impl<T: Serialize + DeserializeOwned> Argument for T {
         to.begin(name)?;
         let begin = to.json.len();
         let mut fragile = FragileValues::default();
-        self.serialize(&mut Serializer::with_formatter(Bounded { json: &mut to.json, end: to.end }, &mut fragile))?;
-        let json = &to.json[begin..];
-        lossy_values::check(self, json, to.is_key)
-            .map_err(|error| Error::custom(format!("argument `{name}`: {error}")))?;
+        let mut serializer = Serializer::with_formatter(Bounded { json: &mut to.json, end: to.end }, &mut fragile);
+        Faithful::new(self).serialize(&mut serializer).map_err(|error| of_argument(name, error))?;
         if fragile.were_written {
             let _stored = DecodingStored::enter();
             // The error is left out, because it may quote a secret.
-            if serde_json::from_slice::<T>(json).is_err() {
-                return Err(Error::custom(format!("argument `{name}`: {UNDECODABLE}")));
+            if serde_json::from_slice::<T>(&to.json[begin..]).is_err() {
+                return Err(of_argument(name, Error::custom(UNDECODABLE)));
             }
         }
         Ok(())
@@ -127,8 +126,6 @@ pub struct Fields {
     begin: usize,
     /// The maximum end of the object's values in `json`.
     end: usize,
-    /// True if the object is also the unique key of its task.
-    pub(super) is_key: bool,
 }
 
 impl Fields {
@@ -140,7 +137,7 @@ impl Fields {
     pub(crate) fn append_to(mut json: Vec<u8>, limit: usize) -> Self {
         let begin = json.len();
         json.push(b'{');
-        Self { json, begin, end: begin.saturating_add(limit), is_key: false }
+        Self { json, begin, end: begin.saturating_add(limit) }
     }
 
     /// Writes the name of the next field, with the comma and the colon.
@@ -186,6 +183,11 @@ impl io::Write for Bounded<'_> {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
+}
+
+/// Adds the name of an argument to an error, unless it says that the arguments are too large.
+fn of_argument(name: &str, error: Error) -> Error {
+    if error.is_io() { error } else { Error::custom(format!("argument `{name}`: {error}")) }
 }
 
 const UNDECODABLE: &str = "no worker could decode it: inside an untagged or internally tagged enum or a flattened \

@@ -27,7 +27,6 @@ pub(crate) trait Arguments: 'static {
 
 impl<T: Task> Arguments for T {
     fn write_fields(&self, to: &mut Fields) -> Result<(), Error> {
-        to.is_key = matches!(T::DEF.unique, Some(ALL_ARGUMENTS));
         self.write(to)
     }
 

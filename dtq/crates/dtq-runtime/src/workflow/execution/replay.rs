@@ -171,8 +171,8 @@ impl Execution {
             Some((old, new)) => format!(
                 "the history has {expected}, but the function called it with different arguments ({}): deploy the \
                  previous version, guard a new call with `flow.patched(..)`, or add `.named({:?})` if it is the same \
-                 step; if the code has not changed, take times and random values from `flow` or from a step, and \
-                 replace `HashSet` with `BTreeSet`, and `tokio::select!` with `dtq::select!`",
+                 step; if the code has not changed, take times and random values from `flow` or from a step, iterate \
+                 over a `BTreeSet` instead of a `HashSet`, and replace `tokio::select!` with `dtq::select!`",
                 old.changed_arguments(new).collect::<Vec<_>>().join(", "),
                 old.name()
             ),
