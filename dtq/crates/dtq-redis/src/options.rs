@@ -12,6 +12,88 @@ pub(super) const DEFAULT_PREFIX: &str = "dtq";
 /// let options = dtq::RedisOptions::default().prefix("shop").event_log_size(10_000);
 /// ```
 ///
+/// # Connections
+///
+/// A worker opens four connections to a single server. It opens one more if the program has workflows, one more if it
+/// serves a queue of plain functions alongside other queues, and one more for each subscriber. On a cluster, it opens
+/// two for each node that it uses, plus one for each of its queues, or two per queue if it has workflows.
+///
+/// A client opens one connection for each Tokio runtime that uses it, and a second one if that runtime waits for
+/// results. Most programs have one runtime, but actix-web has one for each of its threads.
+///
+/// # TLS
+///
+/// The schemes `rediss://`, `rediss+sentinel://` and `rediss+cluster://` need the `tls` feature. All connections then
+/// use TLS, including those of subscribers and of `Publisher`. The URL takes these options, whose files are in PEM
+/// format and are read when the program starts:
+///
+/// | Option | Meaning |
+/// |---|---|
+/// | `ca=FILE` | The only trusted CAs. Default: those of the system, or of `SSL_CERT_FILE` and `SSL_CERT_DIR` |
+/// | `cert=FILE`, `key=FILE` | The client certificate and its private key, for mutual TLS |
+/// | `server_name=NAME` | The name that every server certificate must contain. Default: the host of each server |
+///
+/// The name must be in the certificate's `subjectAltName`. A self-signed certificate that is its own CA does not work.
+/// Sign one with a private CA instead, and pass that CA as `ca`.
+///
+/// # Logins
+///
+/// A `password_file` contains only the password, and a trailing newline is ignored. It must be readable when the
+/// program starts. Open connections stay logged in after the password changes. If the server rejects a login, a running
+/// worker retries until it succeeds, but at start-up a rejected login is an error.
+///
+/// Of the user's rights, `+role` is for Sentinel, and `+cluster|slots` is for Cluster. `+info` lets clients check the
+/// server's settings. Without it, or if the server has disabled `INFO`, check them yourself and add
+/// `allow_eviction=true` to the URL.
+///
+/// # Sentinel
+///
+/// The default port of a sentinel is 26379. The sentinels' own user is `default`, unless `sentinel_user` names another,
+/// and needs the permission `+sentinel|get-master-addr-by-name`. In a `sentinel_password`, write `%26` for `&` and
+/// `%2B` for `+`.
+///
+/// Sentinels start a failover once the primary has been unreachable for `down-after-milliseconds`, which is 30 seconds
+/// by default. Every process asks them for the current primary once a second. If none replies, existing connections
+/// keep working for as long as their server is a primary, but new connections fail. An enqueue waits for a new primary
+/// for up to the connect timeout.
+///
+/// If a task's claim had not reached the new primary, its settlement is rejected as stale, and the task runs again. If
+/// the new primary's clock is behind, it can give a new task the id of one that the failover lost, and a `Handle` that
+/// you kept then refers to the new task. If one worker claims both tasks, late writes of the lost task can also reach
+/// the new one.
+///
+/// # Cluster
+///
+/// A cluster has only database 0, and each queue uses the clock of its own node.
+///
+/// While a node is down, workers carry on with their other queues, although tasks can start a few seconds late. A task
+/// that is waiting for the missing node keeps its slot. Listings return the queues that they can reach, and name the
+/// missing ones.
+///
+/// The lists of queues and workers, the task definitions and the dashboard's sessions are in the hash slot of the name
+/// `@fleet`. While its node is down, results arrive a second late. Enqueues and commands still work for any queue on
+/// another node, provided that the queue has held a task before. The `workers` command fails, and so do `events`
+/// without `--queue`, a dashboard with a login, and enqueuing a task by name from a program that does not contain it.
+///
+/// If a workflow calls a step in another queue, the call is first stored in the workflow's queue, and a worker then
+/// *transfers* it to the step's queue. Outcomes and cancellations travel in the same way, so a cancelled step can still
+/// start until the transfer. Workers repeat a transfer that a crash interrupts, or that a failover undoes within a
+/// minute. If a failover loses the call itself, the workflow calls the step again, although the first task may already
+/// have run. With a task key, both calls share one task.
+///
+/// # Waiting for replicas
+///
+/// With `replicas=N` in the URL, enqueues and signals use the `WAIT` command, for up to half the response timeout. If
+/// only some tasks need that, use two clients. With the server setting `min-replicas-to-write N`, a primary that knows
+/// its replicas are missing refuses a task outright, instead of leaving it unconfirmed. It then also refuses all writes
+/// from workers.
+///
+/// # Migrations
+///
+/// The first call for each queue migrates it. A user who may not write is asked for `store migrate` instead. Each call
+/// of the migration reads about 128 delayed tasks, retrying tasks or dead letters, and if the process is killed, the
+/// next call continues. Data from before format 1 has no version, so dtq cannot recognize it.
+///
 /// [`Client::redis`]: https://docs.rs/dtq/latest/dtq/struct.Client.html#method.redis
 #[derive(Debug, Clone)]
 pub struct RedisOptions {
@@ -77,7 +159,10 @@ impl RedisOptions {
     }
 
     /// Sets a callback for the login of each new connection, in place of a password in the URL. Sentinels do not get
-    /// these credentials. Default: none.
+    /// these credentials, and neither does a separate `--subscribe-url`. Default: none.
+    ///
+    /// The callback must return within the connect timeout, so cache a token that is slow to fetch. While the callback
+    /// fails, dtq treats the store as unreachable.
     #[must_use]
     pub fn credentials(self, credentials: CredentialsProvider) -> Self {
         Self { credentials: Some(credentials), ..self }

@@ -22,6 +22,28 @@ pub enum Synchronous {
 /// let options = dtq::SqliteOptions::default().synchronous(dtq::Synchronous::Normal);
 /// ```
 ///
+/// # Files
+///
+/// On Windows, the URL is `sqlite:C:\data\dtq.db` or `sqlite:///C:/data/dtq.db`. dtq refuses to open another program's
+/// database. If you delete, move or replace the file while a program has it open, that program's writes fail.
+///
+/// The store uses SQLite's write-ahead log, so `dtq.db-wal` and `dtq.db-shm` appear next to `dtq.db`. The log stays at
+/// about 16 MB, but grows while another process keeps a read open. Workers delete expired records, and then shrink the
+/// file. A worker treats a locked file or a full disk as an outage. Dashboard pages can wait for the write lock too.
+///
+/// Some versions of sqlx, Diesel and rusqlite select a SQLite before 3.51.3, which can lose commits if one connection
+/// makes a checkpoint while another writes. dtq holds the write lock during its checkpoints, so the store is safe with
+/// them. That does not cover your own database.
+///
+/// # Migrations
+///
+/// The first program that opens a file of an earlier format migrates it. The exceptions are `tasks --check`, and other
+/// read-only commands while the file is in use, which ask for `store migrate` instead. The oldest format that dtq
+/// migrates is 15.
+///
+/// A migration is one transaction, so the file is unchanged if the process is killed. The write-ahead log can grow to
+/// the size of the `tasks` table.
+///
 /// [`Client::sqlite`]: https://docs.rs/dtq/latest/dtq/struct.Client.html#method.sqlite
 #[derive(Debug, Clone)]
 pub struct SqliteOptions {
