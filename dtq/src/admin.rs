@@ -12,6 +12,18 @@
 //! println!("requeued {} tasks", report.done);
 //! # Ok(()) }
 //! ```
+//!
+//! # The audit log
+//!
+//! Each entry is written in the same atomic step as its action, and an action that changes nothing writes none. On
+//! Postgres, each call of the SQL function `dtq.cancel` adds an entry, so cancelling many tasks that way displaces
+//! older entries. The actor is the first of these that exists:
+//!
+//! | Source of the action | Actor |
+//! |---|---|
+//! | Rust | The name passed to `Client::acting_as`, `DTQ_ACTOR`, or the name of the program |
+//! | Command line | `DTQ_ACTOR`, the logged-in user, or the name of the program |
+//! | Dashboard and HTTP API | The name of the API key or of the visitor, or `http` |
 
 pub use dtq_runtime::admin::{
     ActionOutcome, BulkError, BulkReport, ChangeError, ChangeRefusal, InvalidChanges, KeyConflict, ParseFilterError,

@@ -29,6 +29,70 @@
 //!
 //! Requests time out after 60 s, and cross-site requests that would change anything are rejected. Use [`Site`] for more
 //! options. The OpenAPI document at `/api/v1/openapi.json` describes each route.
+//!
+//! # Dashboard sessions
+//!
+//! With `--listen` or `serve`, sessions are kept in the store, so they work on every server that has their key, even
+//! after a restart. Logging out ends the session on all of them, even for someone who has copied the cookie. While the
+//! store is down, a logout clears the cookie, but a copy may stay valid until it expires. A key can have 100 sessions,
+//! and a further login ends the oldest one.
+//!
+//! # Dashboard pages
+//!
+//! A page refreshes itself every few seconds, but stands still while a form is open or something is selected. It turns
+//! grey if its verdict changes meanwhile, or if the server or the store does not reply.
+//!
+//! A bulk action first counts its tasks, and stops counting above 10,000 or after ten seconds. The browser then drives
+//! the action, two seconds of work at a time.
+//!
+//! # The rule for "failing"
+//!
+//! The dashboard, `doctor` and the metrics compare errors by their first line, ignoring ids and numbers other than HTTP
+//! status codes. Workers count the attempts of each task by error and version, and the store keeps those counts for a
+//! week. Requeuing or discarding tasks does not change them. An error is failing in either of two cases:
+//!
+//! - Its share of the task's attempts is significantly above its own earlier share, and at least twice that and 2%.
+//! - At least 80% of the attempts fail. Without earlier attempts, that takes six failures in a row.
+//!
+//! It stays failing until later attempts do significantly better, or for five quiet minutes if nothing is left to
+//! retry. Workers report every ten seconds, so an outage is red within a minute or ten attempts, whichever comes later.
+//!
+//! One task is enough if it needs a person: it has failed for 30 minutes, has been rate-limited for five, keeps losing
+//! its worker, or waits for a version or a key. So is the latest run of a declared schedule, a blocked workflow, and a
+//! saga that could not clean up.
+//!
+//! A version is blamed by the same comparison with the versions that started before it. It is not blamed if it worked
+//! before the error began, or if an older version fails at the same time.
+//!
+//! An error is *recovering* if the suspected version is gone, or the task succeeds again. It is *isolated* if only a
+//! few groups fail: up to three, plus one for every three healthy groups. It is *handled* only while the step still
+//! succeeds for other workflows. A saga that could not clean up never becomes *old*.
+//!
+//! The counts add up to 408 points for each task name and version that has run in that week. A point has up to 66
+//! counts.
+//!
+//! # Metrics
+//!
+//! No metric appears on both endpoints, so sums across processes count nothing twice. A process labels only the first
+//! 200 queues, 500 task names and 500 schedules that it sees. Any further ones share the label value `other`, which
+//! reports the sum of their counts and the maximum of their times.
+//!
+//! - `dtq_enqueued_total` counts a call in a transaction even if it is merged or rolled back.
+//! - `dtq_store_call_duration_seconds` excludes waits for tasks or events.
+//! - The `kind` of `dtq_store_errors_total` is `unreachable`, `timeout`, `refused`, `unusable`, `rejected` or
+//!   `corrupt`.
+//! - The `outcome` of an attempt is `failed` only if the failure is permanent. It is `other` if the attempt was
+//!   cancelled, snoozed, suspended, or rate-limited by a service.
+//! - A batch counts once in `dtq_attempt_duration_seconds` and `dtq_wait_duration_seconds`.
+//! - `dtq_worker_busy_slots` does not count workflow functions.
+//! - The tasks of a paused group still count as `queued` in `dtq_queue_tasks`.
+//! - `dtq_queue_oldest_queued_seconds` and `dtq_queue_oldest_failing_seconds` are 0 if there is no such task.
+//! - `dtq_schedule_late_seconds` covers the 100 schedules of each queue that are due first. A paused schedule has no
+//!   value, and those of a paused queue have 0.
+//! - With several outboxes, the metrics about their rows report the largest value among them.
+//! - `dtq_queue_desired_slots` allows for pauses, for the queue's limits, for tasks that workers have skipped because
+//!   of a limit on their name, and for the limits and cooldowns of the 20 busiest groups. A paused queue needs slots
+//!   only for its running tasks and its cancelled workflows.
 
 pub(crate) mod access;
 mod api;

@@ -92,6 +92,8 @@ impl Requeue {
     /// It keeps its keys and its group, so the arguments in their templates must stay the same:
     /// [`RequeueError::ChangesKey`].
     ///
+    /// The standalone `dtq` command can check that only after a worker has stored the task's definition.
+    ///
     /// To keep a [secret](crate::Secret), write its argument as the CLI and the dashboard show it, with `"[redacted]"`.
     /// Only a program with the task function can set a new one. Arguments with secrets are encoded again.
     pub fn arguments(mut self, json: impl Into<Bytes>) -> Self {
@@ -130,6 +132,19 @@ impl Requeue {
     /// Requeues the tasks even if the outcome would be [`ActionOutcome::NeedsForce`]: a [workflow](crate::Flow) that
     /// has started tasks after a step that would run again, or a step without its workflow. Such a task may be a
     /// refund, so read the refusal first.
+    ///
+    /// These requeues need force:
+    ///
+    /// - A workflow has started any task since its failure, or later than a step that would run again. Final steps and
+    ///   `on_failure` tasks count, as do the tasks of a failed child workflow. So does a delayed step or any workflow
+    ///   that ran in parallel, even a detached one.
+    /// - A child of the workflow is still running, or belongs to another caller.
+    /// - A workflow that has started any task would run from the beginning, because it is restarted or had succeeded.
+    ///   The refusal lists those tasks, and force runs them again. A step that still owns its idempotency key is not
+    ///   repeated, and fails if its arguments have changed.
+    /// - A workflow that has continued as new is restarted.
+    /// - The task is a step, or another workflow has shared its failure. A child that has only compensations or final
+    ///   steps to finish needs no force, and must be requeued before its parent.
     ///
     /// ```
     /// # async fn example(client: &dtq::Client, id: dtq::types::TaskId) -> Result<(), Box<dyn std::error::Error>> {
@@ -231,6 +246,9 @@ impl Client {
     /// outcome is [`ActionOutcome::InvalidStatus`] if the task is running or finished, and
     /// [`ActionOutcome::Unchangeable`] if an option conflicts with one that it has.
     ///
+    /// The task's other options still apply: an ordered group keeps its order, a schedule's next run replaces one that
+    /// is retrying, and a unique key combines the new options with those of other calls.
+    ///
     /// # Errors
     /// Returns [`ChangeError::InvalidChanges`] if no option is set or one is out of range, or [`ChangeError::Store`] if
     /// the store fails.
@@ -250,9 +268,18 @@ impl Client {
     /// Requeues finished tasks that did not succeed: dead letters, discarded ones included, and failed, cancelled and
     /// expired tasks whose record is still kept.
     ///
-    /// Each task is queued behind the others of its priority, and starts again at attempt 1 with its full time to live.
-    /// It keeps its id, its priority and its history. The depth limit of the queue does not apply. A task whose unique
-    /// key another task owns is not requeued: [`ActionOutcome::KeyConflict`] names the other task.
+    /// Each task is queued behind the others of its priority, and a step only behind the other steps. The depth limit
+    /// of the queue does not apply. The task starts again at attempt 1 with all of its attempts, and loses its time to
+    /// live, so that it cannot expire again. It keeps its id, its other options and its history. The requeue clears its
+    /// result, `discarded_at` and any pending cancellation request.
+    ///
+    /// A task is not requeued if another task owns its unique key, or has taken its expired idempotency key:
+    /// [`ActionOutcome::KeyConflict`] names the other task.
+    ///
+    /// Only the latest call for a unique key can be requeued, and earlier dead letters with that key are discarded
+    /// instead. If a later call already has its own task, all of them are discarded, even if that task was cancelled. A
+    /// requeue with new arguments discards nothing, and the dead letter of a workflow stays, because it may need a
+    /// compensation.
     ///
     /// A [workflow](crate::Flow) continues from its last failure. If it has started any task after the failed step,
     /// the requeue needs [`force`](Requeue::force). Requeuing a step needs it too.

@@ -12,6 +12,10 @@ impl Queue {
     /// Returns the attempts and the size of the queue over time: [`SeriesSpan::points`] points, oldest first. Each
     /// starts at a multiple of [`SeriesSpan::interval`]. The last point is the current one, which is incomplete.
     ///
+    /// The store keeps a week of this history, from which the dashboard draws its charts. It is approximate: workers
+    /// send their counts every 10 seconds, so a crash loses the latest ones. Queue lengths are sampled once a minute,
+    /// and percentiles are estimated from a histogram.
+    ///
     /// # Errors
     /// Returns [`StoreError::Name`] if the queue name is invalid, or another [`StoreError`] if the store fails.
     pub async fn series(&self, span: SeriesSpan) -> Result<Vec<SeriesPoint>, StoreError> {

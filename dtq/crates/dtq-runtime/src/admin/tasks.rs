@@ -29,10 +29,18 @@ use crate::client::{ActionCall, Client, Queue};
 /// A listing is ordered by status, and within a status by queue. For the order of enqueueing and typed arguments, use a
 /// [`TaskList`](crate::TaskList).
 ///
+/// A listing is not a snapshot: a task whose status changes meanwhile may appear twice or not at all. Discarded dead
+/// letters never appear. A filter on a task name or a group is the fastest. SQLite and Postgres use an index if the
+/// name or the group has fewer than 1,000 tasks. Redis reads the other tasks too, but does not decode them.
+///
 /// # Bulk actions
 ///
-/// An action applies to the tasks that matched when it began. It works in atomic batches, each of which is one entry in
-/// the audit log. After an error, the finished batches stay applied, and the same call continues with the rest.
+/// An action applies to the tasks that matched when it began, and skips those whose status has changed since. A task
+/// that fails again straight away is not requeued or run a second time. To requeue, discard or purge, the selection
+/// needs a status.
+///
+/// An action works in atomic batches of at most 128 tasks, each of which is one entry in the audit log. After an error,
+/// the finished batches stay applied, and the same call continues with the rest.
 #[derive(Debug, Clone)]
 #[must_use = "a selection does nothing by itself"]
 pub struct Tasks {
@@ -134,6 +142,7 @@ impl Tasks {
     }
 
     /// Selects tasks with this text in their last error message or in [`TaskSummary::payload_preview`]. Case-sensitive.
+    /// It never matches a secret.
     pub fn search(mut self, text: impl Into<String>) -> Self {
         self.filter.search = Some(text.into());
         self
@@ -249,6 +258,9 @@ impl Tasks {
     /// Selecting queued tasks also reaches the `running` tasks that have the `batch` option, because they may still be
     /// waiting for their batch. A batch that has started continues.
     ///
+    /// A selection of `running` or `retrying` tasks reaches those that have the status when the action reads them, so
+    /// cancel by id if you need an exact set.
+    ///
     /// # Errors
     /// Returns [`BulkError::InvalidStatus`] if the action does not apply to the selection, or [`BulkError::Store`] if
     /// the store fails. Tasks that were cancelled before the error stay cancelled.
@@ -317,7 +329,7 @@ impl Tasks {
     }
 
     /// Requeues the tasks, as [`Client::requeue`] does. Select dead letters, or failed, cancelled or expired tasks.
-    /// Steps of workflows are [skipped](BulkReport::skipped_steps).
+    /// Steps of workflows are [skipped](BulkReport::skipped_steps), unless they are dead letters themselves.
     ///
     /// ```
     /// # async fn example(client: &dtq::Client) -> Result<(), Box<dyn std::error::Error>> {

@@ -47,6 +47,11 @@ fn telemetry() -> Option<&'static Telemetry> {
 /// the layer of `tracing-opentelemetry` to your subscriber. Your crate must depend on `opentelemetry` 0.29 to 0.33 and
 /// on the matching `tracing-opentelemetry`, 0.30 to 0.34, and must not rename them. All calls in a
 /// program must use the same version.
+///
+/// An enqueue stores the context of the current span in the task's metadata, under the key `traceparent`. Each attempt
+/// is a consumer span named `process <queue>`, which starts a new trace and links to that context. A step links to the
+/// attempt of the workflow that called it. The worker's sampler decides whether to record an attempt, whether or not
+/// the caller was sampled.
 #[macro_export]
 macro_rules! opentelemetry {
     // The module hides the caller's names. A column of Diesel called `id` would turn that binding into a pattern.

@@ -256,6 +256,15 @@ impl WorkerConfig {
 
     /// Sets how long a task may wait for a worker that has its function and can decode it, before it becomes a dead
     /// letter. The default is 24 h.
+    ///
+    /// A worker that claims a task with an unknown name returns it without using an attempt, and its later claims skip
+    /// that name. It makes such a task a dead letter only an hour after it first saw the name (sooner with a shorter
+    /// timeout), so after a long outage the programs can start in any order. It never does so while a live worker knows
+    /// the name, even if that worker has only its declaration.
+    ///
+    /// A task whose arguments do not decode is offered to the workers again after a second, and later at least every
+    /// five minutes. If it has a rate limit, such offers use at most half of that rate. Meanwhile it keeps its keys,
+    /// and holds up its ordered group. A workflow that has already started is blocked instead.
     pub fn unknown_task_timeout(mut self, timeout: Duration) -> Self {
         self.unknown_task_timeout = timeout;
         self
