@@ -1,5 +1,6 @@
 //! Finds the problems of a store, its queues and its workers. `doctor` and the dashboard show the same ones.
-//! docs/operations/runbook.md explains each of them, which `tests/basic/repository/runbook.rs` checks.
+//! A finding that needs an action has its own remedy. docs/operations/runbook.md explains the messages without one,
+//! which `tests/basic/repository/runbook.rs` checks.
 
 pub(crate) mod checks;
 pub(crate) mod doctor;
