@@ -11,13 +11,13 @@ use super::worker::WorkerId;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum EventKind {
-    /// Enqueued, ready or delayed. Also written when a delayed task is promoted.
+    /// Enqueued, ready or delayed. Also written when a delayed or waiting task becomes ready.
     Queued,
     /// Claimed by a worker: an attempt starts.
     Started,
     /// Succeeded.
     Succeeded,
-    /// An attempt failed or was snoozed, and another one is scheduled.
+    /// The task was postponed, for example by a retry, a snooze or a debounce.
     RetryScheduled,
     /// The scheduled retry became ready.
     Retried,

@@ -19,6 +19,23 @@ pub const MAX_KEY_LEN: usize = 512;
 /// Keys belong to a queue and a task name: `order-17` of the task `charge` and `order-17` of the task `refund` are
 /// different keys.
 ///
+/// # Comparing arguments
+/// Arguments are compared by value, and a `null` field equals a missing one. Secrets and metadata are ignored. The
+/// order of an array matters.
+///
+/// # Calls without a caller
+/// A row of an outbox, a call whose transaction has committed, and a workflow's detached task have no caller left that
+/// could get an error. If the key's task has other arguments or has ended without success, such a call becomes a dead
+/// letter, which you can requeue to run it anyway.
+///
+/// # When a key is taken or released
+/// If a call also has a unique key, the idempotency key is checked first. A call that is then skipped because of its
+/// unique key does not take the idempotency key.
+///
+/// A key never expires while its task is unfinished. If the task's record is deleted, the key is free for the next
+/// call. A step that its workflow cancels releases its key at once, unless it is a child workflow in which a
+/// compensation has run, at any depth.
+///
 /// [`Call::idempotency_key`]: https://docs.rs/dtq/latest/dtq/struct.Call.html#method.idempotency_key
 /// [`EnqueueError::InProgress`]: https://docs.rs/dtq/latest/dtq/enum.EnqueueError.html#variant.InProgress
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,6 +88,53 @@ impl Unique {
 ///
 /// The first two modes merge a call into the pending task, and the last two skip the call. The two kinds are
 /// independent: a call is never combined with a task that was enqueued with the other kind.
+///
+/// So if a deployment adds `until` or `period` to `unique`, or removes it, a key can have two tasks for a while.
+///
+/// # Merging a call
+/// The pending task may be queued, delayed, retrying or waiting. It keeps its id, and the call returns a handle to it.
+/// It also keeps its place in the queue, unless its priority or group changes.
+///
+/// - The call replaces its arguments, group, metadata, `timeout`, `max_crashes`, `dead_letter` and `on_failure`.
+/// - The higher priority, the longer `retention` and the `ttl` that ends later apply.
+/// - The earlier due time applies, unless the call sets a future time with `at`. So a call with `at` reschedules the
+///   work whether the old task is waiting, running or finished, and also in a transaction.
+/// - The task gets all of its attempts again. If it has used 4 of 30, its limit becomes 34.
+/// - The call's idempotency key refers to the task, and its `keep` time counts from the call.
+///
+/// A retrying task keeps its backoff if the arguments are the same. If they differ or contain secrets, the retry may
+/// succeed, so it waits at most a minute.
+///
+/// If the task has a checkpoint, a call with different arguments makes it start over. With the same arguments, it
+/// continues from its checkpoint, and the call creates a second task that runs afterwards. Further calls update both
+/// tasks.
+///
+/// # Superseded tasks
+/// A call during a run creates a second task, which is `waiting` until the run has ended. If the first task then fails,
+/// snoozes, crashes or is returned at a shutdown, it is *superseded*: it ends as `cancelled`, and its record names the
+/// second task. It leaves no dead letter and triggers no `on_failure` task. But a task that reaches `max_crashes`
+/// becomes a dead letter instead.
+///
+/// The second task continues the backoff and the counts of attempts and crashes, and `Handle::result` waits for it. A
+/// time that was set with `at` still applies.
+///
+/// # Skipping a call
+/// A skipped call stores nothing, and returns a handle to the existing task with `is_duplicate()` true. If the
+/// arguments differ, `payload_differs()` is true too. A task cannot enqueue itself with a key that it still owns, so it
+/// snoozes to run again.
+///
+/// In these modes, a task releases its key as soon as its cancellation is requested, so a new task may start before it
+/// has stopped. A workflow keeps the key until it has undone its steps, and direct calls fail with
+/// `EnqueueError::BeingCancelled` meanwhile. If calls are merged, or with `until` in a transaction, the new task waits
+/// for the old one.
+///
+/// # Workflows
+/// A step must get the result of the exact call that it made, so a task that merges calls cannot be a step. Start it
+/// with `Flow::enqueue`, or skip calls instead.
+///
+/// A workflow can itself be unique. Until it starts, calls are merged into it, and it keeps the signals that it has
+/// received. After that it counts as running until it ends. A workflow that has started or has a signal is never
+/// superseded, so the next workflow with its key waits until it has finished.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -82,7 +146,8 @@ pub enum UniqueMode {
     /// retry. The exception is a task with a checkpoint and the same arguments, which resumes.
     #[default]
     Latest,
-    /// Like [`Latest`](Self::Latest), but each call postpones the pending task.
+    /// Like [`Latest`](Self::Latest), but each call postpones the pending task, unless that is waiting for a retry. Its
+    /// time to live counts from the last call.
     #[non_exhaustive]
     Debounce {
         /// How long the task waits after each call, unless the call has a delay of its own.

@@ -86,9 +86,10 @@ impl LimitChanges {
 
     /// Sets the depth limit: the maximum number of delayed, queued, retrying and waiting tasks.
     ///
-    /// This applies backpressure: at the limit, new tasks are rejected with
-    /// [`EnqueueError::QueueFull`]. Retries, requeues, scheduled runs, workflow steps
-    /// and outbox rows are always accepted.
+    /// This applies backpressure: at the limit, new tasks are rejected with [`EnqueueError::QueueFull`]. Work that is
+    /// under way is always accepted, and can take the queue above its limit: retries, snoozes, requeues, tasks that are
+    /// reclaimed or returned at a shutdown, scheduled runs, `on_failure` tasks, tasks that a workflow enqueues, and
+    /// outbox rows. A call that is merged or is a duplicate is accepted too, because it creates no task.
     ///
     /// [`EnqueueError::QueueFull`]: https://docs.rs/dtq/latest/dtq/enum.EnqueueError.html#variant.QueueFull
     #[must_use]

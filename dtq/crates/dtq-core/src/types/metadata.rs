@@ -12,6 +12,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// [`Client::with_enqueue_hook`]. Steps and tasks that a handler enqueues inherit
 /// them. They appear in logs and are visible to every role, so they must not contain secrets.
 ///
+/// If several sources set a key, the last of these applies: the running task, `with_meta`, an enqueue hook, and the
+/// call. A hook can also remove inherited pairs. An `on_failure` task inherits the pairs of the failed task.
+///
 /// A task can have [`Metadata::MAX_PAIRS`] pairs. A key has 1 to [`Metadata::MAX_KEY_LEN`] ASCII letters, digits, `_`,
 /// `-` and `.`. A value has up to [`Metadata::MAX_VALUE_LEN`] bytes and no control characters. The enqueue checks these
 /// limits.

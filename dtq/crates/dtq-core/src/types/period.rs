@@ -11,6 +11,9 @@ use super::timestamp::Timestamp;
 /// It begins where the period of the last successful run ended, so it also covers the runs that were missed, were
 /// skipped or have failed. The first period begins at the scheduled time before the first run.
 ///
+/// `Context::period` and `Flow::period` return it. The steps of a run, and the tasks that it enqueues, inherit it as
+/// the metadata `dtq.period`.
+///
 /// Its text is an ISO 8601 interval, such as `2027-03-01T00:00:00.000Z/2027-03-02T00:00:00.000Z`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]

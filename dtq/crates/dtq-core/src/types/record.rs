@@ -36,7 +36,7 @@ pub enum ErrorKind {
     /// The stored arguments cannot be decoded to the handler's types. The task first waits for a
     /// worker that can decode them, and uses no attempt.
     Undecodable,
-    /// The result could not be encoded.
+    /// The result could not be encoded, or was too large.
     Unencodable,
     /// The worker has no task with that name.
     UnknownTask,
@@ -66,7 +66,7 @@ pub enum ErrorKind {
     MissingKey,
     /// The task was cancelled, because a later call with its unique key runs instead. See [`Record::superseded_by`].
     Superseded,
-    /// The time to live ended. Only an `on_failure` task sees this kind.
+    /// The time to live ended. Only an `on_failure` task and `app failures` see this kind.
     Expired,
 }
 

@@ -98,17 +98,26 @@ impl Timing {
 }
 
 /// What happens to scheduled runs that were missed because no worker was running.
+///
+/// A run is also missed if no worker serves its queue, the queue is paused, or the store is unavailable. A busy worker
+/// does not miss runs, even when it has no free slot.
+///
+/// If the store's clock goes back past several runs, they are repeated. The exception is a `cron` schedule whose latest
+/// run is at most five minutes after the new time. A jump back past only the latest run repeats nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum MissedRunPolicy {
-    /// Missed runs are skipped. A run counts as missed when it is overdue by more than
-    /// [`MissedRunPolicy::GRACE_PERIOD`], or when a later one is due. The time that a worker needs for the runs of
-    /// other schedules does not count.
+    /// Missed runs are skipped, and the next run covers their periods. A run counts as missed when it is overdue by
+    /// more than [`MissedRunPolicy::GRACE_PERIOD`], or when a later one is due. The time that a worker needs for the
+    /// runs of other schedules does not count.
     Skip,
     /// One task is enqueued, whose [`Period`] covers all missed runs.
     #[default]
     Once,
     /// Each run gets its own task, even if it was due during a pause.
+    ///
+    /// Unless overlaps are allowed, the runs wait for each other in the ordered group `schedule:NAME`. Each keeps its
+    /// retries, and a dead letter holds the later ones until it is requeued or discarded.
     All,
 }
 
@@ -135,6 +144,17 @@ impl MissedRunPolicy {
 /// What happens when a run is due and the previous task of the schedule is not finished.
 ///
 /// A task that is waiting for a retry does not count. The due run replaces it, except with [`MissedRunPolicy::All`].
+///
+/// The replaced task is *superseded*: it ends as `cancelled`, without a dead letter or an `on_failure` task, and the
+/// new run takes over its period. So a schedule works again within one interval after an outage. But `max_attempts`
+/// failures in a row still end in a dead letter. While a run waits for a limit or a cooldown, later ones are skipped.
+///
+/// Once a later run exists, requeuing a failed one must be forced, because its period would be processed twice. A
+/// requeued run keeps all of its retries.
+///
+/// A workflow is never superseded, because its work may be half done. So its schedule can allow overlaps only with
+/// [`MissedRunPolicy::All`]. When a run is skipped because the previous workflow is unfinished, that workflow's failing
+/// steps (up to 1,024) are retried at once. Such a retry cuts the backoff short, and counts as an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum OverlapPolicy {

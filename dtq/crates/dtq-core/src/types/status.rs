@@ -27,7 +27,7 @@ pub enum Status {
     Failed,
     /// Failed permanently and kept as a dead letter.
     DeadLettered,
-    /// Cancelled before it finished, by a caller or by its own handler.
+    /// Cancelled before it finished, by a caller or by its own handler, or superseded by a later task.
     Cancelled,
     /// Expired: not started within its time to live.
     Expired,

@@ -88,7 +88,8 @@ impl TaskError {
         Self::new(error).with(Directive::RetryAfter(delay))
     }
 
-    /// Snoozes the task: it runs again after `delay`, without using up an attempt.
+    /// Snoozes the task: it is `delayed`, and runs again after `delay` with the same attempt number. Only a time to
+    /// live limits how often it can snooze.
     pub fn snooze(delay: Duration) -> Self {
         let source = Source::Boxed("snoozed".into(), Backtrace::disabled());
         Self(Box::new(Mark { directive: Directive::Snooze(delay), type_name: type_name::<Self>(), source }))
@@ -99,6 +100,9 @@ impl TaskError {
     /// For `delay`, which is capped at 24 hours, no worker starts a task of the same group. If the task has no group,
     /// this applies to all tasks with its name, or to its whole queue if it shares the `rate` of that. This task then
     /// runs again ahead of the others, without using up an attempt.
+    ///
+    /// This *cooldown* begins when the error reaches the store, so a few tasks can still start during that round trip.
+    /// The burst of a rate limit refills meanwhile. Resuming the queue or the group ends a cooldown early.
     pub fn rate_limited(delay: Duration, error: impl Into<BoxError>) -> Self {
         Self::new(error).with(Directive::RateLimited(delay.min(MAX_RATE_LIMITED)))
     }
@@ -230,6 +234,9 @@ impl From<TaskError> for anyhow::Error {
 /// error that has it in its chain of [sources](StdError::source), such as a boxed error, an `anyhow::Error`, an
 /// `eyre::Report`, or an enum of `thiserror` with `#[from]`, `#[source]` or `#[error(transparent)]`. If a chain has
 /// several, the outermost one applies.
+///
+/// A `TaskError` cannot be a source, so do not put one in your own error type. Convert an `eyre::Report` into a
+/// `TaskError` with `?`.
 ///
 /// [`Context`]: https://docs.rs/dtq/latest/dtq/struct.Context.html
 pub struct ClassifiedError(Box<Mark>);

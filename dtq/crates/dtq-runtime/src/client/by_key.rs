@@ -22,7 +22,7 @@ type Lookup = Pin<Box<dyn Future<Output = Result<Vec<Handle<()>>, StoreError>> +
 /// Awaiting it returns a [`Handle`] to the task, or `None` if there is none. An idempotency key also finds a finished
 /// task, until the key expires. A unique key finds the task that waits, or else the one that runs, or whose `period`
 /// has not ended. But it finds a workflow that has started before its successor, because that is the one that waits for
-/// signals.
+/// signals, unless it is being cancelled.
 ///
 /// ```
 /// #[dtq::task(idempotency_key = "order-{order}")]

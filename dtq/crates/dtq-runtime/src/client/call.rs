@@ -436,8 +436,8 @@ impl<T: Task> fmt::Debug for Call<T> {
 
 /// Many calls of one task that share their options and have not been enqueued yet.
 ///
-/// The generated `enqueue_many` function returns a `CallMany`. Awaiting it enqueues the tasks in batches, with one
-/// round trip for each batch, and returns their handles in order.
+/// The generated `enqueue_many` function returns a `CallMany`. Awaiting it enqueues the tasks in batches of up to 128,
+/// with one round trip for each batch, and returns their handles in order.
 ///
 /// ```
 /// # use dtq::prelude::*;

@@ -64,8 +64,9 @@ impl Queue {
 impl Group {
     /// Pauses the group, so that workers start none of its tasks. The other groups continue.
     ///
-    /// Running tasks and started workflows finish, and new tasks can still be enqueued. Returns false, and keeps the
-    /// first reason, if the group was already paused.
+    /// Running tasks and started workflows finish, and new tasks can still be enqueued. They stay `queued`, use no
+    /// attempts, and count towards the queue's depth limit. Returns false, and keeps the first reason, if the group was
+    /// already paused.
     ///
     /// # Errors
     /// Returns [`StoreError::Name`] or [`StoreError::InvalidGroup`] if a name is invalid, or another [`StoreError`] if

@@ -192,7 +192,8 @@ impl<T: DeserializeOwned> Handle<T> {
     /// [`ResultError::NotSucceeded`].
     ///
     /// All watchers of a client on one Tokio runtime share five calls a second for each queue with a running task, and
-    /// one read of a task's record for each change of its status.
+    /// one read of a task's record for each change of its status. Lines arrive within about half a second, and a task
+    /// that nobody watches costs nothing extra.
     ///
     /// # Examples
     /// ```

@@ -294,6 +294,10 @@ impl Client {
     /// Sets the store of the whole program: of [`Client::current`], and of the worker and the commands of `dtq::Cli`.
     /// Call it at the start of `main`.
     ///
+    /// It chooses the store for all threads and runtimes that have no worker, including those that a handler starts. If
+    /// a process uses several stores and none is the obvious default, do not call it, so that a missing [`Call::on`] is
+    /// an error. To keep a handler's client when you spawn, write `tokio::spawn(Client::current()?.scope(future))`.
+    ///
     /// # Errors
     /// Returns [`StoreError::Unusable`] if the process already has a client, or if `DTQ_URL` or else the settings file
     /// has a different URL from this client.
@@ -394,6 +398,10 @@ impl Client {
     /// A running task sees the request through [`Context::cancelled`](crate::Context::cancelled), and may still
     /// succeed. If it is still running after the [grace period](crate::WorkerConfig::cancel_grace), the worker drops
     /// its future. The reason is stored in the task's record and in the audit log.
+    ///
+    /// The task normally sees the request within a quarter of a second. The store keeps the request, so it takes effect
+    /// even if the worker is disconnected or dies. Unless the attempt succeeds, the task ends as `cancelled` and is not
+    /// retried.
     ///
     /// The outcome is [`Done`](ActionOutcome::Done), [`Requested`](ActionOutcome::Requested),
     /// [`NotFound`](ActionOutcome::NotFound), or [`InvalidStatus`](ActionOutcome::InvalidStatus) if the task has

@@ -62,6 +62,9 @@ impl Queue {
     /// Running tasks finish, and new tasks can still be enqueued. Returns false, and keeps the first reason, if the
     /// queue was already paused.
     ///
+    /// Due tasks become `queued` only when the queue is resumed. Until then, no task is reclaimed or marked as expired
+    /// either. A task whose time to live ends during the pause expires without running.
+    ///
     /// # Errors
     /// Returns [`StoreError::Name`] if the queue name is invalid, or another [`StoreError`] if the store fails.
     pub async fn pause(&self, reason: impl Into<String>) -> Result<bool, StoreError> {
@@ -93,7 +96,7 @@ impl Queue {
         self.client.store().change_queue(request).await
     }
 
-    /// Returns the number of tasks by status.
+    /// Returns the number of tasks by status. This does not get slower with the length of the queue.
     ///
     /// # Errors
     /// Returns [`StoreError::Name`] if the queue name is invalid, or another [`StoreError`] if the store fails.
@@ -127,8 +130,9 @@ impl Queue {
 
     /// Changes the limits of the queue, with immediate effect on all workers.
     ///
-    /// Limits that `changes` does not mention keep their values. Lowering a limit does not interrupt running tasks. A
-    /// limit for a task applies to the tasks that are stored under that name.
+    /// Limits that `changes` does not mention keep their values. Lowering a limit does not interrupt running tasks, and
+    /// a lower rate applies after the next start. Recent starts still count towards the burst of a new rate. A limit
+    /// for a task applies to the tasks that are stored under that name. An override survives deployments.
     ///
     /// # Errors
     /// Returns [`StoreError::Name`] if the queue name or a task name is invalid, or another [`StoreError`] if the store
@@ -161,9 +165,16 @@ impl Queue {
     /// The records that expire soonest are deleted first. Workers also prune automatically: see
     /// [`WorkerConfig::retention_size`](crate::WorkerConfig::retention_size).
     ///
-    /// A task that has an idempotency key or a unique key keeps its status and a result of up to 256 bytes, so that
-    /// duplicate calls still find it. Dead letters, tasks that were requeued, and child workflows that did not succeed
-    /// are not affected.
+    /// Only records with the default retention are pruned, so a store that is full of others refuses new tasks. A
+    /// record is kept for at least a second, so that a waiting caller gets its result. For a pruned task,
+    /// [`Handle::result`](crate::Handle::result) returns `NotFound` or `ResultExpired`.
+    ///
+    /// A task that has an idempotency key or a unique key keeps its status, errors, metadata and a result of up to 256
+    /// bytes, so that duplicate calls still find it. It cannot be requeued. If its result was larger, a step with its
+    /// key gets an error.
+    ///
+    /// Dead letters, tasks that were requeued, child workflows that did not succeed, and the results of
+    /// [`Context::once`](crate::Context::once) are not affected. On the command line, run `app queue prune`.
     ///
     /// ```
     /// # async fn example(client: &dtq::Client) -> Result<(), Box<dyn std::error::Error>> {

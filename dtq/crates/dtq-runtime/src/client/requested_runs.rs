@@ -25,6 +25,8 @@ impl Schedules {
     /// Enqueues the schedule's task now, even if the schedule is paused. Its [`Period`] ends now. The time of the next
     /// run does not change.
     ///
+    /// With `missed = "all"`, the task waits for an unfinished run instead of being refused.
+    ///
     /// # Errors
     /// Returns [`ScheduleError::NotFound`] if there is no such schedule, [`ScheduleError::Unfinished`] if the task
     /// would overlap the last one, [`ScheduleError::Busy`] if concurrent changes keep interfering, or
@@ -65,7 +67,8 @@ impl Schedules {
 
     /// Runs the [`periods`](Self::periods) of a past range again, and returns the ids of their tasks.
     ///
-    /// Unless the schedule allows overlaps, they run one at a time and in order, before its next run.
+    /// Unless the schedule allows overlaps, they run one at a time and in order, before its next run. One that fails
+    /// holds the others only with `missed = "all"`. They do not change the period of the next regular run.
     ///
     /// # Errors
     /// The same as for [`periods`](Self::periods) and [`run_now`](Self::run_now). After an error of the store, the

@@ -73,6 +73,10 @@ pub enum ScheduleError {
 
 /// A schedule to add: its name, its times, and the call that each run makes.
 ///
+/// The name must be unique within the call's queue, and the schedule's id is `queue:name`. The number of schedules has
+/// no limit. If many are due together, give them their own queue or a low priority. Keep the default for
+/// [`missed`](Self::missed) too, because the last of them may start more than a minute late.
+///
 /// ```no_run
 /// use dtq::prelude::*;
 /// use dtq::types::schedule::MissedRunPolicy;
@@ -281,8 +285,9 @@ impl Schedules {
 
     /// Replaces the times, the task or the options of a schedule that was added at run time.
     ///
-    /// If its times are the same, it keeps its next run, even one that is due. That run gets the new arguments and
-    /// options. A paused schedule stays paused.
+    /// This replaces the whole schedule, whereas `app schedule change` keeps the options that you leave out. If the
+    /// times are the same, the schedule keeps its next run. A run that is already due is kept in any case, and gets the
+    /// new arguments and options. New times apply from that run on. A paused schedule stays paused.
     ///
     /// # Errors
     /// Returns [`ScheduleError::NotFound`] if there is no such schedule, [`ScheduleError::DeclaredInCode`] if a task

@@ -44,7 +44,8 @@ pub enum Update<T> {
     /// The workflow has enqueued a step, which has a log of its own to watch. Each stream announces all steps of the
     /// current round whose records are kept, even if it continues after a position.
     Step(StepRef),
-    /// Lines may be missing at this point, because the store no longer has them.
+    /// Lines may be missing at this point, because the log has outgrown its size limit or the task's retention has
+    /// ended. One of them may have been a first line. If you need all of a large output, store it elsewhere.
     Skipped,
     /// The task's result, or why it has none. This is always the last update.
     Finished(Result<T, ResultError>),

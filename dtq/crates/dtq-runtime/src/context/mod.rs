@@ -284,7 +284,8 @@ impl Context {
     /// Saves a checkpoint, from which the next attempt can continue after a retry or a crash. It replaces the
     /// previous checkpoint.
     ///
-    /// The worker sends it together with the progress. Call [`Context::flush`] to wait until it is stored.
+    /// The worker sends it together with the progress, so a worker that dies can lose the checkpoints of its last
+    /// quarter of a second. Call [`Context::flush`] to wait until it is stored.
     ///
     /// ```
     /// use dtq::prelude::*;
@@ -348,8 +349,14 @@ impl Context {
     ///
     /// That is the case when the task's cancellation is requested, the attempt times out, the worker loses the lease,
     /// or the drain timeout of a shutdown ends. After a cancellation or a lost lease, an async function has the [grace
-    /// period](crate::WorkerConfig::cancel_grace), 10 s by default, before the worker drops it. A task that must run
-    /// alone has none after a lost lease.
+    /// period](crate::WorkerConfig::cancel_grace), 10 s by default, before the worker drops it. After a timeout or a
+    /// shutdown it has none.
+    ///
+    /// A task that must run alone has no grace period after a lost lease either, because the next one may be running
+    /// already. This applies to unique and ordered tasks, and to a concurrency limit of 1.
+    ///
+    /// A plain function cannot be stopped. Its task still ends as `cancelled` after the grace period, unless it must
+    /// run alone, and its result is discarded.
     ///
     /// # Cancel safety
     /// This method is cancel safe, and is meant to be used in `tokio::select!`.
@@ -371,6 +378,9 @@ impl Context {
     ///
     /// The result is stored for `ttl`, after the attempt's reports are [flushed](Self::flush). An error is not stored,
     /// so the next attempt runs `work` again.
+    ///
+    /// If `work` returns an `async` block that uses `?`, end the block with `Ok::<_, TaskError>(value)` to name its
+    /// error type.
     ///
     /// While one attempt runs `work`, others with the same key wait. If that attempt loses its lease, one of
     /// them runs `work`. The wait ends with the attempt's timeout at the latest. As with locks, nest different keys

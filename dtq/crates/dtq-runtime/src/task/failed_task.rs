@@ -15,6 +15,13 @@ use super::definition::{Task, TaskDef};
 /// The store enqueues that task in the same transition that fails this one. So there is exactly one for each permanent
 /// failure, even if the last attempt was lost with its worker. There is none for a task that is cancelled.
 ///
+/// A dead letter that is requeued and fails again creates another. The option also works with `dead_letter = false`, on
+/// workflows, and on their steps, even if the workflow handles the step's error.
+///
+/// Both tasks must have the same `queue`. The `on_failure` task inherits the failed task's metadata, and cannot have a
+/// key, a group or an `on_failure` of its own. It is retried, and may run more than once. If the failed task's
+/// arguments do not decode, it waits for another version of the program.
+///
 /// ```
 /// use dtq::prelude::*;
 /// # async fn post(customer: u64) -> Result<(), TaskError> { Ok(()) }
