@@ -27,10 +27,16 @@ impl<T: Task> Call<T> {
     /// Keys are checked at the commit. If the call is a duplicate, the handle and its id lead to the existing task, and
     /// [`Handle::merged_into`] says so. The delay and the time to live count from this call.
     ///
+    /// A duplicate never gives [`EnqueueError::InProgress`]. Where the latest arguments win, they are those of the
+    /// latest commit. If a unique workflow is already ending, a new one follows it, and gets the signals.
+    ///
     /// # Errors
     /// Returns [`EnqueueError::Database`] if the store is elsewhere or the statement fails, and
     /// [`EnqueueError::QueueFull`] if the committed tasks have reached the depth limit. If the call is invalid, no
     /// statement is run.
+    ///
+    /// The depth limit counts only committed tasks, so open transactions can together exceed it. After `QueueFull`, the
+    /// transaction can continue.
     ///
     /// Returns [`EnqueueError::OtherArguments`] or [`EnqueueError::NotSucceeded`] if the transaction can see such a
     /// task. If that shows only after the commit, the call becomes a dead letter.
@@ -141,10 +147,15 @@ impl<R> ActionCall<R> {
     /// none. A task that has not started by the commit of its cancellation never starts. A change skips running and
     /// finished tasks. The [audit log](crate::Queue::audit) records the action, and any tasks that have refused it.
     ///
+    /// The selection includes the tasks that the same transaction has enqueued before this call. To select a group's
+    /// tasks of all functions, use `client.queue(name).tasks().group(..)`.
+    ///
     /// # Errors
     /// Returns [`ActionError::Unchangeable`] if a change conflicts with the task that it names,
     /// [`ActionError::Invalid`] for any other kind of selection, and [`ActionError::Database`] if the store is
     /// elsewhere or the statement fails.
+    ///
+    /// After a conflict, such as a delay in an ordered group, the transaction can continue.
     pub fn in_transaction<'a, M>(
         self,
         transaction: impl Transaction<M> + 'a,
@@ -198,8 +209,8 @@ impl<T: Serialize> SignalCall<T> {
     /// Sends the signal when a transaction commits. The store must be in the same Postgres database: see
     /// [`database`](crate::database).
     ///
-    /// The same transaction can enqueue the workflow first. If the workflow ends before the commit, the signal has no
-    /// effect.
+    /// The same transaction can enqueue the workflow first. If the workflow ends before the commit, its history shows
+    /// the signal as `unread`, and a warning is logged.
     ///
     /// # Errors
     /// Returns the errors of [`Client::signal`], after which the transaction can continue, or [`SignalError::Database`]

@@ -27,7 +27,8 @@ impl Context {
     /// }
     /// ```
     ///
-    /// It also works in a step of a workflow. With a [detached](Context::detached) context, it does nothing.
+    /// It also works in a queued step of a workflow, but not in an inline step or a batch. With a
+    /// [detached](Context::detached) context, it does nothing.
     ///
     /// # Errors
     /// If the attempt has lost its lease, this call or the commit fails, and the transaction is rolled back. Also

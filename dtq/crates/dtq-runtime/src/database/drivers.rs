@@ -104,10 +104,15 @@ pub fn unblock<T: Send + 'static>(
 /// | `rusqlite` (0.32.1 to 0.44) | `.via_outbox_blocking(&tx)` | `Arc<Mutex<Connection>>` |
 ///
 /// `in_transaction` also accepts a connection, so a helper function needs only one version. `via_outbox` needs an open
-/// transaction.
+/// transaction that was begun through the driver. In a helper function that takes `tx: &mut PgConnection`, pass
+/// `&mut *tx`.
 ///
 /// The driver's crate must be a direct dependency and must not be renamed. `sqlx::Any` and `sea_orm` support Postgres
 /// and SQLite, and `diesel_async` only Postgres. On SQLite, call `via_outbox` in place of `in_transaction`.
+///
+/// With tokio-postgres, give the relay a deadpool pool. With rusqlite, give it a connection that nothing else uses.
+/// Some old driver versions, such as SeaORM 1.0, conflict with dtq's `sqlite` feature: the "SQLite" chapter of the dtq
+/// book lists them. To support another driver, implement the two traits yourself.
 #[macro_export]
 macro_rules! driver {
     (sqlx::Postgres) => {

@@ -8,8 +8,17 @@
 //! - send signals with [`SignalCall::in_transaction`](crate::SignalCall::in_transaction);
 //! - commit a task's success together with its writes, with [`Context::complete_in`](crate::Context::complete_in).
 //!
-//! These calls take effect at the commit, in their order, and a rollback undoes them. They work at every isolation
-//! level, and hold no lock while the transaction is open.
+//! These calls take effect at the commit, in their order, and a rollback undoes them. Within a queue, transactions take
+//! effect in the order of their commits. The calls work at every isolation level and in savepoints, and hold no lock
+//! while the transaction is open. Two-phase commit is not supported.
+//!
+//! A call takes the store's schema, its limits and its encryption keys from the [current
+//! client](crate::Client::current). If you create your own client, make it the current one, or pass it to
+//! [`Call::on`](crate::Call::on).
+//!
+//! At `SERIALIZABLE`, the calls avoid reading each other's rows, because transactions would then abort each other. So
+//! the limits on depth and signals count a committed call only once a worker or a client has used its queue. A signal
+//! to a workflow that is just as new does read those rows, and so does the `dtq.task_records` view.
 //!
 //! ```
 //! use dtq::database::Transaction;

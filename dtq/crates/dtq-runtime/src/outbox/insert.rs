@@ -14,7 +14,8 @@ impl<T: Task> Call<T> {
     /// Enqueues the task if and when a database transaction commits. See [`outbox`](crate::outbox).
     ///
     /// The call inserts a row into the outbox, and does not use the store. It returns no handle, because the store
-    /// creates the id later. To find the task, give it an idempotency key and use the task's `by_key` function.
+    /// creates the id later. To find the task, give it an idempotency key and use the task's `by_key` function,
+    /// which finds nothing until the row has been relayed.
     ///
     /// Idempotency and unique keys are checked when the row is relayed, and a queue's depth limit does not apply. The
     /// delay and the time to live count from this call. The limits, the encryption keys and the metadata are those of
@@ -24,8 +25,15 @@ impl<T: Task> Call<T> {
     /// Returns [`EnqueueError::Database`] if the connection is not in a transaction, or if the statement fails.
     /// If the call is invalid, no statement is run.
     ///
-    /// A row can reach the store after later calls. So this returns [`EnqueueError::Invalid`] for an ordered task, for
-    /// a call that is merged by a key that leaves out an argument, and for a time to live beside a unique key.
+    /// A relay sends each queue's rows in the order of their inserts, but a row that commits late or fails arrives
+    /// after later calls. So these options return [`EnqueueError::Invalid`]:
+    ///
+    /// - `ordered`. Write the changes to a table of your own, and enqueue a `unique` task that applies them in order.
+    /// - `unique` or `debounce` that merges calls, if its key leaves out an argument or names a struct with several
+    ///   fields. Pass only the ids that the key names, and let the task read the rest from your database.
+    /// - `at` on a call that is merged. Enqueue a `unique` task that reads the time and enqueues this one.
+    /// - A unique key or a group on a call that is merged. Move it to the task's attribute.
+    /// - `ttl` beside `unique` or `debounce`, and an `at` beyond the `ttl`.
     pub fn via_outbox<'a, M>(self, transaction: impl Transaction<M> + 'a) -> BoxFuture<'a, Result<(), EnqueueError>> {
         run(transaction, |connection| insert(connection, self.for_outbox()?))
     }

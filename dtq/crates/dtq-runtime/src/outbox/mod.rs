@@ -29,8 +29,21 @@
 //! a relay, committed rows wait in the table. An idle relay polls every 100 ms by default, and the task then runs at
 //! least once, like any other.
 //!
-//! The "The outbox" chapter of the dtq book has a complete program, and explains how to write outbox rows
-//! from other languages.
+//! The "The outbox" chapter of the dtq book has a complete program, and explains how to operate relays.
+//!
+//! # Tables
+//! The table names are fixed. On Postgres, the connection's `search_path` selects the schema. A relay logs a warning if
+//! row-level security policies apply to its role.
+//!
+//! On SQLite, do not continue a transaction after an error, because SQLite may have rolled it back.
+//!
+//! # Rows from other programs
+//! A row has the task's `queue`, its name in `task`, its arguments in `payload`, and optionally the `options` of the
+//! call, such as `{"delay": "10m", "meta": {"request": "f3a9"}}`. To use a queue other than the task's own, name it in
+//! the options too.
+//!
+//! A row waits while it has a field that the task's types do not have, has an option of a newer dtq, or exceeds the
+//! `max_payload` of the relay's client. A row whose `at` is beyond its `ttl` fails.
 
 // In the application's transaction.
 mod inbox;

@@ -55,6 +55,29 @@ const STOP_TIMEOUT: Duration = Duration::from_millis(900);
 /// worker, for example in the web server when workers scale to zero. Any number of relays can share an outbox, but they
 /// must use the same store. A relay with another store sends nothing, and reports that in its log and to `doctor`.
 ///
+/// If the store rejects the rows of one queue, they wait in order, and other queues continue. Every ten seconds, a
+/// relay counts the rows and reports the numbers to the store.
+///
+/// # Failures
+/// The store creates each task together with a *receipt* for its row. A relay sends each row again after a minute, and
+/// then deletes it.
+///
+/// | Failure | Result |
+/// |---|---|
+/// | The relay dies before it sends a row, or the store is down | The rows wait, and commits still succeed |
+/// | The database is down | The relay retries every second, and its worker keeps running tasks |
+/// | A row is sent again, or by two relays | One task. The receipt prevents a duplicate for up to 90 days |
+/// | The store loses a write from the last minute | The row creates the task again, which may then run twice |
+/// | The store loses an older write | The task is lost, as any other task would be |
+/// | The database loses the relay's `DELETE` | Nothing happens if the row is sent again within ten minutes |
+/// | The database is restored from an older backup | The rows in the backup create their tasks again |
+/// | The database loses a commit that was already relayed | The task runs without its data |
+///
+/// A Redis or SQLite store that has lost its data keeps its outbox if a relay is still running or is on the store's
+/// host, unless a new outbox reaches the store first. Any other empty store counts as a new one, until you run the
+/// `store adopt-outbox` command from its worker's error.
+///
+/// # Examples
 /// ```
 /// use dtq::Client;
 /// use dtq::outbox::{Database, Relay};

@@ -60,7 +60,19 @@ tokio::task_local! {
 /// A secret serializes to its stored form. That works only while dtq encodes a call, inside a task function, or in a
 /// [`Client::scope`](crate::Client::scope), and is an error elsewhere. It deserializes from a plain `T`, so it can be a
 /// field of a request, and an argument can become a secret while tasks are queued. Only dtq itself decodes the stored
-/// form.
+/// form, so an attacker cannot put a stolen ciphertext in a request and have your program decrypt it.
+///
+/// # Secrets and other features
+/// - A secret in a key or group template is a compile error. The store cannot read secrets, so two calls with the same
+///   key count as equal if they differ only in a secret.
+/// - A schedule rejects arguments with secrets, because it would depend on one key forever.
+/// - When you edit a task's arguments for a requeue, an argument that you leave exactly as shown keeps its secrets. If
+///   you change any part of it, you must supply all of its secrets again.
+/// - SQL and the standalone `dtq` command refuse an argument of this type, but cannot look into a struct.
+/// - If a worker lacks the key for an argument, the task becomes `delayed` with the error kind `missing_key`, and is
+///   tried again every ten seconds without using an attempt.
+/// - Errors from decoding stored data never quote the value.
+/// - A `TestApp` ignores `DTQ_ENCRYPTION_KEYS`, and stores secrets unencrypted.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Secret<T>(T);
 

@@ -55,7 +55,7 @@ impl TestApp {
         self.run_tasks(Amount::All, limit, caller)
     }
 
-    /// Runs one attempt of the next ready task, and returns its report. Returns `None` if no task is ready.
+    /// Runs one attempt of the next ready task or inline step, and returns its report. Returns `None` if none is ready.
     ///
     /// Queues are served in the order of their names. Within a queue, tasks run in the order in which a worker claims
     /// them, and then the workflows that can resume. A batch function gets only this one task.

@@ -140,6 +140,9 @@ impl RecordedCall {
 impl TestApp {
     /// Returns the calls of a task, in the order in which they were enqueued.
     ///
+    /// It includes every call since the test began, whether it came from the test itself, from a Tokio task that the
+    /// test spawned, or from a task function.
+    ///
     /// ```
     /// # use dtq::prelude::*;
     /// # #[dtq::task]

@@ -21,7 +21,8 @@
 //! ```
 //!
 //! To test only a task's logic, call its function directly with [`Context::detached`]. This module needs the `sqlite`
-//! feature, which you can enable for tests alone in `[dev-dependencies]`.
+//! feature, which you can enable for tests alone in `[dev-dependencies]`. Then keep the tests in a `#[cfg(test)]`
+//! module.
 //!
 //! The `test-util` feature adds two checks: `Interruptions` tests that tasks are safe to repeat, and `assert_snapshot`
 //! that they stay compatible with their stored calls.
@@ -86,6 +87,10 @@ use crate::worker::declare_for_producers;
 /// [`run_to_end`](Self::run_to_end), with the same decoding, retries, limits and panic handling as on a worker. The
 /// store's clock moves only with [`advance`](Self::advance) and `run_to_end`. Timeouts and sleeps inside a task use
 /// real time.
+///
+/// Do not pause Tokio's clock, because store calls would time out at once. Once a process has created a `TestApp`, it
+/// no longer opens `DTQ_URL` or `dtq.db` by itself. A test that needs a real store or a real worker should call
+/// [`Client::connect`], and name that client in every call.
 ///
 /// # Examples
 /// ```test_harness

@@ -15,7 +15,8 @@ impl TestApp {
     /// [transactions](crate::database) or dtq's SQL interface. It creates dtq's tables if they are missing. The clock
     /// and everything else work as with [`TestApp::new`].
     ///
-    /// Each test needs its own database, on which no worker runs.
+    /// Each test needs its own database, on which no worker runs. Assertions and mocks also cover the tasks that
+    /// triggers enqueue.
     ///
     /// ```no_run
     /// # use dtq::prelude::*;

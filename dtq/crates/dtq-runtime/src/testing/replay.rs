@@ -12,6 +12,9 @@ impl TestApp {
     ///
     /// The workflow function is replayed as a worker would replay it. No step runs, and nothing is stored.
     ///
+    /// The export has `"[redacted]"` in place of each secret. Replace that with a test value of the right type. The
+    /// format of the export may change between versions of dtq.
+    ///
     /// ```
     /// # use dtq::prelude::*;
     /// # async fn test(t: &TestApp) -> Result<(), Box<dyn std::error::Error>> {

@@ -48,6 +48,38 @@ const MAX_LOGGED_NAMES: usize = 100;
 /// Use this type to embed a worker in your own program. It installs no signal handlers and no `tracing` subscriber. For
 /// a standalone worker program, use [`#[dtq::main]`](https://docs.rs/dtq/latest/dtq/attr.main.html).
 ///
+/// # Outages
+/// The worker retries the store with a backoff of at most one second, and resumes within two seconds of its return. It
+/// stops claiming when its running and unsettled tasks reach three times its concurrency. If it is killed, all of them
+/// run again. On Postgres and on a Redis Cluster, the tasks of a queue that has not responded for a second do not
+/// count, so the other queues continue.
+///
+/// If the store rejects the claims from one queue, for example because its data is damaged, the worker logs that once
+/// and keeps trying. Meanwhile, tasks in its other queues can start a second late.
+///
+/// A worker reclaims tasks only after its own heartbeats have reached the store for 8 seconds without a gap, also after
+/// its start. With the default lease, an outage of less than 4 seconds is not a gap. If another worker's shorter lease
+/// expires during such an outage, its task runs again, so shorten the lease for all workers of a queue.
+///
+/// # Giving way
+/// If a worker's heartbeats arrive while its claims or settlements keep failing for about ten seconds, it logs
+/// `giving way to other workers`, and does the following:
+///
+/// - It returns the tasks that it has not received to their queues, without using an attempt.
+/// - It stops renewing the leases of attempts that it cannot settle, so those tasks run again.
+/// - It drops the reports that it cannot send, so `ctx.flush` fails. So does a `ctx.once` that cannot reach the store.
+/// - It pauses its claims for two seconds, and twice as long each time, up to a minute. If it cannot settle, it claims
+///   nothing until it can.
+///
+/// # Functions that do not stop
+/// If a plain function outlasts its timeout, or the grace period after a cancellation, the worker settles the attempt,
+/// but the function keeps its slot until it returns. Some tasks must run one at a time: those that are `ordered`,
+/// `unique` or debounced, or that have a concurrency limit of 1 for themselves, their groups or their queue. Such a
+/// task stays `running` until its function returns or its worker stops, and the next one waits for it.
+///
+/// A timeout cannot interrupt an async function until it reaches an `.await` that yields. If the function returns
+/// before that, its result counts even though the timeout has passed.
+///
 /// # Examples
 /// ```no_run
 /// use dtq::{App, Client, Worker, WorkerConfig};

@@ -21,7 +21,10 @@ const RUNS: usize = 32;
 ///
 /// It has the syntax of [`tokio::select!`], but always polls its branches from top to bottom, so a replay takes the
 /// branch that was recorded. That order gives no branch priority: the step, timer or signal that happened first wins,
-/// except that a signal still wins if it arrives before a worker has fired the timer.
+/// by the store's clock.
+///
+/// A losing branch keeps the steps that have already returned their results. To give up on several steps together, use
+/// the workflow's `timeout`.
 ///
 /// `tokio::select!` polls in random order, and is a compile error in a workflow function. Use this macro in helper
 /// functions, too.

@@ -365,6 +365,8 @@ impl<T> FlowFuture<T> {
     /// A replay identifies a named step by its task and its name, whatever its arguments are. A step that was recorded
     /// without a name has the name of its task. A named timer is identified by its name, whatever its duration and its
     /// position are. The history shows the name.
+    ///
+    /// Name timers that start together before you change their durations.
     pub fn named(self, name: impl Into<String>) -> Self {
         let mut shared = self.flow.shared();
         match shared.issued_mut(self.id).map(|issued| &mut issued.command) {

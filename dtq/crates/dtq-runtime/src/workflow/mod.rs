@@ -117,11 +117,31 @@ use crate::task::definition::{StepTask, Task, TaskDef};
 /// | `tokio::select!`, which polls in random order | [`dtq::select!`](crate::select) |
 /// | `tokio::spawn` | `tokio::join!`, or a workflow as a step |
 /// | awaiting a [`Call`] | [`Flow::run`] or [`Flow::enqueue`] |
-/// | iterating over a `HashMap` or `HashSet` | `BTreeMap` or `BTreeSet` |
+/// | iterating over a `HashMap` or `HashSet`, or passing a `HashSet` to a step | `BTreeMap` or `BTreeSet` |
 ///
-/// Loops, helper functions, `join!` and `join_all` are safe. If a replay differs from the history, or the function
-/// panics or awaits a future that `flow` did not return, the workflow is *blocked*: nothing is lost, and workers retry
-/// it until you deploy code that matches. Use [`Flow::patched`] to change a workflow that has running instances.
+/// Loops, helper functions, `join!`, `join_all` and `FuturesUnordered` are safe. If a replay differs from the history,
+/// or the function panics or awaits a future that `flow` did not return, the workflow is *blocked*: nothing is lost,
+/// and workers retry it until you deploy code that matches. A blocked workflow that may have something to compensate
+/// can only be [cancelled by force](crate::Client::force_cancel).
+///
+/// # Changing a workflow
+/// New code must reproduce every recorded command before it may issue a new one. Use [`Flow::patched`] to add, remove
+/// or reorder commands, and [`FlowFuture::named`] to change the value of an argument. These changes need neither:
+///
+/// - Reordering commands that are issued together, between two results.
+/// - Changing the duration of a timer.
+/// - Adding or removing an argument of a step. If the step has a key, change the key as well, or the step fails when it
+///   finds a task with the old arguments.
+/// - Changing the metadata or the options of a step, or the arguments of a compensation. Invalid options, such as
+///   `ordered` with a delay, block or fail the workflow.
+/// - Renaming a step's task, if its `aliases` have the old name.
+/// - Changing the type of a signal or of a step's result, if the new type can decode the old values.
+///
+/// # Slots, priorities and pauses
+/// A workflow's first attempt is claimed like any other task. When it resumes, it needs no slot and ignores priorities
+/// and limits, except for inline steps, so timers and timeouts work even when every slot is busy. It does wait while
+/// its queue is paused, except after a cancellation. Waiting workflows count towards the depth limit of their queue,
+/// but that limit never rejects a step.
 ///
 /// # Inline steps
 /// If a step's task has the `inline` option, the workflow's worker runs it without a trip through a queue. That costs
@@ -129,22 +149,46 @@ use crate::task::definition::{StepTask, Task, TaskDef};
 /// state and the middleware. Its log lines and its progress become those of the workflow.
 ///
 /// An inline step cannot have a compensation, be a pivot, or have a queue, a delay, a key, a group or a limit. Such a
-/// call blocks the workflow. Where no workflow awaits the task, it is enqueued like any other.
+/// call blocks the workflow. Where no workflow awaits the task, or where it is a compensation, it is enqueued like any
+/// other.
+///
+/// The step has no record, so operators cannot look it up, pause it or change it. Its workflow shows its errors, and is
+/// `retrying` during its backoff. The step can start 1,000 times, including snoozes, and its middleware runs inside
+/// that of the workflow. If a deployment removes `inline`, an unfinished step starts again as a task with a new id, and
+/// its arguments must then fit the size limit.
+///
+/// After each wait, a workflow is queued like a step before it runs an inline step, so the queue's limits and
+/// priorities apply to it. Its timeout and a cancellation resume it meanwhile, and so does the first timer, signal or
+/// end of a queued step. If it then still needs the slot, it goes to the end of the queue again. So that it does not
+/// starve, further such events wait until its time in the queue has doubled.
 ///
 /// # Failures
-/// Steps are retried individually, so options such as `max_attempts` belong on the steps. A workflow that
-/// returns an error becomes a dead letter, and a [requeue](crate::Client::requeue) continues it from the failure. To
-/// undo its steps instead when it fails or is cancelled, declare their compensations: see [`Step`]. The "Workflows" and
-/// "Sagas" chapters of the dtq book have the details.
+/// Steps are retried individually, so options such as `max_attempts` belong on the steps. A workflow that returns an
+/// error becomes a dead letter. To undo its steps when it fails or is cancelled, declare their compensations: see
+/// [`Step`].
+///
+/// A [requeue](crate::Client::requeue) returns the workflow to the point before its last failure, which is a step's
+/// error or a timer that won a race. It also forgets the errors of parallel steps that the function has not handled.
+/// The failed steps run again, open timers start again, and received signals stay in the history.
+///
+/// A task that has started since the failure is not undone. After a forced requeue, it runs again when the function
+/// next calls it, unless it is in an independent branch. A failed child workflow continues from its own failure, with
+/// the arguments that it had. To give any other failed step different arguments in a new version, [name
+/// it](FlowFuture::named).
 ///
 /// # Deadlines
-/// The `timeout` option of a workflow limits the whole workflow. When it has passed, the workflow cancels its steps,
-/// undoes a saga, and fails, unless its pivot succeeds. It counts from the workflow's start or latest requeue, across
-/// all rounds. A round that follows a pivot gets the whole time again. A deployment can extend or remove the timeout of
-/// a started workflow, but not shorten it.
+/// The `timeout` option of a workflow or of its call limits the whole workflow. When it has passed, the workflow
+/// cancels its steps, undoes a saga, and fails, unless its pivot succeeds. It counts from the workflow's start or
+/// latest requeue, across all rounds. A round that follows a pivot gets the whole time again. A deployment cannot
+/// shorten the timeout of a started workflow. It can extend or remove it, unless the call has set it or a step has
+/// already missed it.
 ///
 /// If no worker was running at that time, the function first receives the results and signals that are waiting. If it
-/// then returns, that outcome counts. No ordinary step starts after the deadline, unless a pivot has started before it.
+/// then returns, that outcome counts.
+///
+/// No step starts after the deadline, even as a retry or in a child workflow: a worker that claims one cancels it. The
+/// exceptions are those of any cancellation: compensations, final steps, a task that another caller needs, and a
+/// started step with `compensate_with`. If a pivot has started in time, all steps continue.
 #[derive(Clone)]
 #[doc(alias("WorkflowContext", "WfContext", "Workflow"))]
 pub struct Flow {
@@ -162,9 +206,20 @@ impl Flow {
 
     /// Runs a task as a step of the workflow, and returns a future for its result.
     ///
-    /// The step starts at the function's next `.await`, so steps that are created together run in parallel. The options
-    /// of the call apply. If another task owns the call's idempotency key or unique key, the step waits for that task
-    /// and shares its outcome. The methods of [`Step`] declare how to undo it.
+    /// The step starts at the function's next `.await`, even if that awaits something else, so steps that are created
+    /// together run in parallel. The options of the call apply. The methods of [`Step`] declare how to undo it.
+    ///
+    /// # Steps with keys
+    /// If another task owns the call's idempotency key or unique key, the step waits for that task and shares its
+    /// outcome. It fails if the two have different arguments, or if either has a compensation. At most 1,000 steps can
+    /// wait for the owner of one key.
+    ///
+    /// A shared task is cancelled only when all of its callers have cancelled it. If a new call arrives while it is
+    /// stopping, it runs again, unless it is a workflow that has run compensations.
+    ///
+    /// When you restart a workflow, its steps that have a compensation run again, even with an idempotency key. If you
+    /// restart its parent instead, a new child workflow calls those steps, and they fail while the old tasks own the
+    /// keys.
     ///
     /// # Errors
     /// The future returns a [`StepError`] if the step fails permanently, expires or is cancelled. The step does not
@@ -199,7 +254,8 @@ impl Flow {
     /// Enqueues a detached task, which the workflow neither waits for nor cancels. A replay does not enqueue it again.
     ///
     /// Like a step, the task does not start once the workflow is cancelled. If its idempotency key belongs to a task
-    /// that has other arguments or has not succeeded, the call becomes a dead letter.
+    /// that has other arguments or has not succeeded, the call becomes a dead letter, and the history shows it as
+    /// `refused`.
     #[track_caller]
     pub fn enqueue<T: Task>(&self, call: Call<T>) {
         let tasks = self.tasks(&call);
@@ -209,7 +265,11 @@ impl Flow {
 
     /// Waits for the next signal with this name, and returns its value.
     ///
-    /// Signals that arrive early are buffered and received in order, and before any timer that is due.
+    /// Signals that arrive early are buffered and received in order. Between a signal and a timer, the earlier one wins
+    /// by the store's clock, so an outage of the workers changes no outcome.
+    ///
+    /// The function cannot return past a signal that it has had no chance to see. The history shows a signal as
+    /// `unread` if the function leaves it, or if the workflow is cancelled or times out first.
     ///
     /// A signal that cannot be decoded as `T`, or cannot be decrypted, is skipped and noted in the task's log. It is
     /// kept until another version of the code receives it, or until you [drop
@@ -315,8 +375,15 @@ impl Flow {
     /// Use it to add, remove or reorder commands while workflows are running. The first answer for a name is kept until
     /// the workflow [continues as new](Flow::continue_as_new).
     ///
-    /// A true answer is recorded, and a worker without this call then leaves the workflow to one that has it. When no
-    /// older workflow is left, replace the call with [`Flow::deprecate_patch`].
+    /// A true answer is recorded, and a worker without this call then leaves the workflow to one that has it. The first
+    /// call for a name counts as a command, so it cannot move across an `.await`. When no older workflow is left,
+    /// replace the call with [`Flow::deprecate_patch`]. `tasks --check` names the workflows and dead letters that still
+    /// need the patch.
+    ///
+    /// If a change was deployed without a patch, some workflows have taken the new branch without a marker, and neither
+    /// a rollback nor a plain patch can replay those. Recognize them by their recorded time, with
+    /// `flow.patched("insure") || (DEPLOYED..FIXED).contains(&flow.now())`. The two constants, made with
+    /// `Timestamp::from_millis`, enclose the faulty deployment.
     ///
     /// ```
     /// # use dtq::prelude::*;

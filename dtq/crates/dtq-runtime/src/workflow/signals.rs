@@ -245,6 +245,8 @@ impl Client {
     /// applies to its child workflows. A workflow that is not running and has no unfinished steps ends at once, so this
     /// also works if no worker has its function.
     ///
+    /// To undo the workflow after all, run the `requeue ID --cancel` command, first on the children that it names.
+    ///
     /// # Errors
     /// Returns a [`StoreError`] if the store fails.
     pub async fn force_cancel(&self, id: &TaskId, reason: impl Into<String>) -> Result<ActionOutcome, StoreError> {

@@ -49,18 +49,37 @@ use crate::task::definition::{StepTask, TaskDef};
 /// result, and for their compensations. So a sequence is undone in reverse, and parallel branches are undone
 /// independently.
 ///
-/// A step that loses a race, so that its future is dropped, is undone at once. Repeating its call with the same
-/// arguments fails the workflow, because the compensation could undo both. So does losing after an equal call.
-/// A child workflow undoes itself, and a repetition waits for that. A workflow that succeeds or [continues as
-/// new](crate::Flow::continue_as_new) undoes nothing else. To undo one without making a dead letter, as after an
-/// expected rejection, return [`TaskError::cancel`](crate::TaskError::cancel).
+/// A workflow that succeeds or [continues as new](crate::Flow::continue_as_new) undoes only the losers of races. To
+/// undo one without making a dead letter, as after an expected rejection, return
+/// [`TaskError::cancel`](crate::TaskError::cancel). A compensated workflow never resumes.
+/// `requeue ID --restart --force` runs it from the beginning, without the signals that it has received.
 ///
-/// Only a [forced cancellation](crate::Client::force_cancel) stops a compensation. If one fails permanently, the
-/// workflow becomes a dead letter that lists what is left, and its requeue continues the undoing. A compensated
-/// workflow never resumes.
+/// When a step with a compensation is cancelled, its running attempt may finish, up to its timeout. Only a [forced
+/// cancellation](crate::Client::force_cancel) stops a compensation.
 ///
+/// # Races
+/// A step that loses a race, so that its future is dropped, is undone at once, and the workflow does not finish before
+/// that is done. The losing branch keeps its earlier steps. The workflow fails if another of its steps has the same
+/// call, because the compensation could undo both, unless that step had already failed.
+///
+/// # Child workflows
+/// A child workflow undoes itself when it fails or is cancelled, even after the parent's pivot, and a repetition of its
+/// call waits for that. If the undoing fails, the child is a dead letter of its own, and the parent continues.
+///
+/// Once the child has passed its pivot or succeeded, only the parent's compensation for that step can undo it. The
+/// parent treats the child's effect as [unknown](Self#steps-in-doubt) if the child has a `cleanup` error, was cancelled
+/// by force, or passed its pivot without returning a result.
+///
+/// # Failed compensations
+/// If a compensation or a final step fails permanently, those behind it wait, and the others still run. The workflow
+/// then becomes a dead letter that lists what is left, even as a child or with `dead_letter = false`. Its requeue
+/// continues the undoing, after which the workflow is `cancelled`. If it had only final steps to run, it ends with its
+/// own result or error.
+///
+/// # Keys
 /// A step with a compensation belongs to one workflow: it fails if another task owns its key, and so does any other
-/// step that finds it by that key. When it is cancelled, its running attempt may finish, up to its timeout.
+/// step that finds it by that key. A compensation with a key shares a task with that key, unless that task had ended
+/// before the compensation was declared.
 ///
 /// # Steps in doubt
 /// A [pivot](Self::pivot) and a step with [`compensate_with`](Self::compensate_with) must end with a definite answer: a
@@ -68,9 +87,10 @@ use crate::task::definition::{StepTask, TaskDef};
 /// last two mean that it has had no effect. If it starts and then runs out of attempts, expires or is cancelled, it is
 /// *in doubt*: it may have succeeded, and only lost its reply. Give such a task enough attempts to outlast an outage.
 ///
-/// The function receives its error as usual. If the workflow then fails or is cancelled, it becomes a dead letter that
-/// names the step. After a pivot in doubt it undoes nothing, and its requeue runs the pivot again. See also
-/// [`Requeue::skip_failed`](crate::admin::Requeue::skip_failed).
+/// The function receives its error as usual. If the workflow then fails or is cancelled, its final steps run, and it
+/// becomes a dead letter that names the step. After a pivot in doubt it undoes nothing, and its requeue runs the pivot
+/// again, even after a cancellation. After another step in doubt, a requeue runs that step again only if the workflow
+/// was not cancelled and has undone nothing. See also [`Requeue::skip_failed`](crate::admin::Requeue::skip_failed).
 #[must_use = "dropping a step cancels it"]
 pub struct Step<T>(pub(super) FlowFuture<Result<T, StepError>>);
 
@@ -95,7 +115,8 @@ impl<T> Step<T> {
     /// Once the task has started, a workflow that is being undone lets it run and retry until it has an
     /// [answer](Self#steps-in-doubt). The task can ask [`Context::is_being_undone`](crate::Context::is_being_undone).
     /// Use [`compensate`](Self::compensate) for a step that should stop at once. A child workflow is cancelled as
-    /// usual, and so is a declared task, which may be one.
+    /// usual, and so is a task that the worker knows only by its declaration, which may be one. Such a task is in doubt
+    /// if it has started and does not succeed.
     pub fn compensate_with<C: StepTask>(
         self,
         undo: impl FnOnce(T) -> Call<C> + Send + 'static,
@@ -111,6 +132,9 @@ impl<T> Step<T> {
     ///
     /// Once it has started, a cancellation waits for its outcome, including its retries. If it returns a permanent
     /// error, the workflow can still be undone. If it runs out of attempts, it is [in doubt](Self#steps-in-doubt).
+    ///
+    /// If it has not started when a worker handles the request, the cancellation cancels it and undoes the workflow. A
+    /// shared or parallel pivot is awaited instead.
     ///
     /// After it has succeeded, only the losers of races are undone, a cancellation returns
     /// [`TooLate`](dtq_core::store::ActionOutcome::TooLate), and any error makes a dead letter whose requeue goes

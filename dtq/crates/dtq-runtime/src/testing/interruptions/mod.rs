@@ -67,8 +67,20 @@ const PROGRESS_INTERVAL: usize = 100;
 ///
 /// # What it cannot see
 /// In a helper function, it reliably sees only a [`Fake`], an enqueue, and the statements that sqlx logs on Postgres.
-/// It cannot interrupt what the task has spawned. It tries one interruption at a time, and never runs two attempts of a
-/// task at once. Unlike in a crash, destructors run and the process keeps its memory.
+/// If you turn that logging off, or use tokio-postgres or SQLite, await each statement in the task's own function. It
+/// misses a crash between two effects that it does not see, such as calls of `std::fs`, and does not warn you if the
+/// same function also uses a `Fake` or runs a statement.
+///
+/// It tries one interruption at a time, never runs two attempts of a task at once, and does not split a batch for its
+/// retry. Unlike in a crash, destructors run, the process keeps its memory, and no time passes.
+///
+/// # When it cannot judge
+/// Unless you [`trust`](Self::trust) a task, the test fails, and names the place, if that task:
+///
+/// - runs no statement, and changes no `Fake` that the test reads afterwards;
+/// - awaits a function without a `Fake`, an enqueue or a statement, even if that function waits;
+/// - awaits work that it has spawned, or lets such work change a `Fake`, since that work cannot be interrupted;
+/// - uses a `Fake` in a destructor, which a crash would skip.
 #[derive(Debug, Clone, Default)]
 #[must_use = "call `run` with the test"]
 pub struct Interruptions {

@@ -47,7 +47,20 @@ const VARIABLE: &str = "DTQ_SNAPSHOT";
 /// | `update` | creates or updates the file, unless a change is breaking or cannot be judged |
 /// | `accept:NAME,..` | the same, and accepts any change of these tasks |
 ///
-/// The shapes come from `Deserialize`. If a type reveals none, the test asks for [examples](Snapshot::examples).
+/// The shapes come from `Deserialize`, including those of nested types and tagged enums. A type with `untagged`,
+/// `other` or `flatten` reveals too little, and one such as an IBAN may reject every value that the test tries. The
+/// test then asks for [examples](Snapshot::examples). If the shape is still unknown, or a string or a number has rules
+/// of its own, the file records a fingerprint of the values that the type accepts. A change of that fingerprint cannot
+/// be judged.
+///
+/// Removing a task, an alias or a default is always breaking. So is removing an argument or a field, unless the
+/// `removed` option declares it.
+///
+/// # What it does not check
+/// - Signals, checkpoints, results of `ctx.once`, options that a call sets, and the code of a workflow.
+/// - What a value means, rules that no small change of an example reveals, and whether a type writes what it reads.
+/// - A change of a key's `Display` that none of its 32 examples shows.
+/// - Inside a tagged enum or a flattened struct, an alias that the snapshot never saw as a field.
 ///
 /// # Panics
 /// Panics if the tasks differ from the file. The message gives the remedy for each change that would strand stored

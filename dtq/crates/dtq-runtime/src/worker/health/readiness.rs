@@ -14,7 +14,7 @@ use tokio::time::Instant;
 ///   [`WorkerConfig::ready_threshold`](crate::WorkerConfig::ready_threshold), until the next successful call.
 /// - if hanging functions used all slots for that time. A function hangs if it still runs after its attempt
 ///   ended.
-/// - after the worker stopped.
+/// - once its shutdown has begun.
 ///
 /// A worker that claims nothing because all its slots are in use keeps its readiness.
 #[derive(Debug, Clone)]
