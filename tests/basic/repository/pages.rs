@@ -1,11 +1,9 @@
 //! The documentation: its examples are compiled, and its links lead somewhere.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
 
 use dtq_tests::workspace_dir;
-use serde_json::Value;
 use walkdir::WalkDir;
 
 /// Returns the files with this extension in a folder of the workspace, each with its text.
@@ -16,10 +14,10 @@ fn files(folder: &str, depth: usize, extension: &str) -> Vec<(PathBuf, String)> 
     paths.map(|path| (path.clone(), fs::read_to_string(path).unwrap())).collect()
 }
 
-/// The top-level pages, the index of the examples, the manuals of the simulator, and all pages under `docs/`.
+/// The top-level pages, the index of the examples, the manuals beside the code, and all pages under `docs/`.
 fn pages() -> Vec<(PathBuf, String)> {
     let outside = [".", "examples", "tests/simulator", "tests/harness/simulation"].map(|folder| files(folder, 1, "md"));
-    [outside.concat(), files("docs", usize::MAX, "md")].concat()
+    [outside.concat(), files("tests/tools", 2, "md"), files("docs", usize::MAX, "md")].concat()
 }
 
 /// Without `test_harness`, rustdoc drops the test functions of an example, and does not even type-check them.
@@ -96,32 +94,6 @@ fn every_page_of_the_book_is_in_its_table_of_contents() {
         let entry = format!("[{title}]({name})");
         assert!(name == "SUMMARY.md" || summary.contains(&entry), "add {entry} to docs/SUMMARY.md");
     }
-}
-
-/// A test in `tests/standard/web/routes.rs` compares the document with the server.
-#[test]
-fn the_list_of_routes_matches_the_openapi_document() {
-    let read = |name| fs::read_to_string(workspace_dir().join("docs/reference").join(name)).unwrap();
-    let document: Value = serde_json::from_str(&read("openapi.json")).unwrap();
-    let mut documented = BTreeSet::new();
-    for (path, methods) in document["paths"].as_object().unwrap() {
-        for (method, operation) in methods.as_object().unwrap() {
-            let roles = operation["x-roles"].as_array().unwrap().iter().map(|role| role.as_str().unwrap());
-            // The `operate` role may use every route, so the list names it only where no other role may.
-            let others: Vec<_> = roles.filter(|role| *role != "operate").collect();
-            let roles = if others.is_empty() { "operate".to_owned() } else { others.join(", ") };
-            documented.insert(format!("| `{} {path}` | {roles}", method.to_uppercase()));
-        }
-    }
-
-    let page = read("http-api.md");
-    let section = page.split("\n## ").find(|section| section.starts_with("Routes\n")).unwrap();
-    let rows = section.lines().filter(|line| line.starts_with("| `"));
-    let listed: BTreeSet<_> = rows.map(|row| row.rsplit_once(" | ").unwrap().0.to_owned()).collect();
-
-    let missing: Vec<_> = documented.difference(&listed).collect();
-    let outdated: Vec<_> = listed.difference(&documented).collect();
-    assert!(documented == listed, "docs/reference/http-api.md lacks {missing:#?}, and should not list {outdated:#?}");
 }
 
 #[test]

@@ -88,6 +88,25 @@ pub(super) const DEFAULT_PREFIX: &str = "dtq";
 /// its replicas are missing refuses a task outright, instead of leaving it unconfirmed. It then also refuses all writes
 /// from workers.
 ///
+/// # Damaged data
+///
+/// An unfinished task that another program has overwritten becomes a dead letter of the kind `undecodable`, and the
+/// worker logs `damaged task failed`. The record of a delayed or waiting task is the only copy of its name and
+/// arguments. Its dead letter is therefore named `(unknown)`, and cannot be requeued. Its keys no longer prevent
+/// duplicates, and its `on_failure` task is not enqueued.
+///
+/// If a finished task other than a dead letter is unreadable, `get` returns an error that names it, and listings log it
+/// and leave it out. If the link from a step to its task is unreadable, the step fails, although its task may still
+/// run.
+///
+/// Deleting an entry from one of dtq's streams deletes its task. Tasks that wait for a deleted or damaged one continue
+/// when workers notice, which can take a while in a long backlog. Workers do not check tasks with a `ttl`, workflows
+/// with a timer, or steps in another queue of a cluster. To continue an ordered group at once, use the `run-now`
+/// command on a waiting task. If a workflow does not continue, cancel it with `--force`.
+///
+/// Rewinding a consumer group with `XGROUP SETID` delivers running tasks a second time, although the store still
+/// accepts only one result.
+///
 /// # Migrations
 ///
 /// The first call for each queue migrates it. A user who may not write is asked for `store migrate` instead. Each call

@@ -25,9 +25,21 @@ use crate::common::keys::Namespace;
 #[non_exhaustive]
 pub enum Role {
     /// See everything except arguments, results, keys, progress, checkpoints and logs of tasks.
+    ///
+    /// This role does not see the values of signals or the address of the store either, and cannot search by argument
+    /// or key. A hidden field is `null` or empty. It does see metadata, group names and error messages, which may
+    /// contain arguments.
     Read,
     /// Enqueue tasks. See and signal only the tasks that a visitor with the same name has enqueued in this role. Their
     /// idempotency keys and unique keys are separate from those of all other callers.
+    ///
+    /// A submitter sees the errors that its own tasks return, but not the reason for a cancellation, the message of a
+    /// panic, or the name of a worker. It sees the history of its own workflows, but not their error messages, the
+    /// results and errors of steps, or the values of signals.
+    ///
+    /// Its keys, including those that a task builds from its arguments, are stored as `dtq-submitter:NAME:KEY`. No
+    /// other key may start with `dtq-submitter:`. The tasks that its tasks enqueue, including workflow steps, use
+    /// ordinary keys that all callers share.
     Submit,
     /// See and do everything.
     Operate,

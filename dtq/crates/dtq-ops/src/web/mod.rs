@@ -30,6 +30,52 @@
 //! Requests time out after 60 s, and cross-site requests that would change anything are rejected. Use [`Site`] for more
 //! options. The OpenAPI document at `/api/v1/openapi.json` describes each route.
 //!
+//! # Enqueuing over HTTP
+//!
+//! Unless it contains secrets, a payload is stored byte for byte, so large numbers keep every digit. The server rejects
+//! JSON that two parsers might read differently, such as an object with the same field twice. The field name `$secret`
+//! is reserved. If the task already exists and has ended without success, the response says so in `warnings`.
+//!
+//! A server without the task function uses the definition that the newest worker has stored. Workers restore their
+//! definitions if the store loses its data, and definitions are never removed.
+//!
+//! A `token` is scoped to one task name, and keeps the record for five minutes even if the task has a shorter
+//! `retention`. If a request has no token, the server generates one, and a 503 response contains it for the retry. If a
+//! call is skipped because of its unique key, its token is not stored, and a retry counts as a new call. If a call
+//! replaces the arguments of the task that owns its unique key, its token is remembered for five minutes after the
+//! call.
+//!
+//! # Streams and bulk actions
+//!
+//! An event stream also ends if the store fails or the server stops. While the store is unavailable, a request that
+//! accepts `text/event-stream` gets an empty stream with `retry: 5000` in place of a 503, so that a browser keeps
+//! reconnecting. A stream that follows a task shows each role what that role sees in the record.
+//!
+//! The values of a bulk action's `filter` are strings, as in a query string, but `queue` and `status` may also be
+//! arrays. Ages in the filter count back from `as_of`, which defaults to the current time.
+//!
+//! # Metrics without a key
+//!
+//! If `--listen` or `serve` has no configured keys, the metrics are open to programs on the same machine. They need the
+//! generated key for any request that may have come from elsewhere: one whose `Host` is not a loopback name, one with a
+//! header that proxies add (such as `Via`, `X-Forwarded-Host` or `X-Real-IP`), and one that uses HTTP/1.0, as nginx may
+//! do.
+//!
+//! # Server limits
+//!
+//! A request beyond one of these limits gets a 503:
+//!
+//! | Concurrent requests | For each role | For each name |
+//! |---|---|---|
+//! | Streams that follow a task, in your own server | 2,048 | 1,024 |
+//! | Streams that follow a task, in the built-in server | 64 | 32 |
+//! | Other requests that wait or stream | 64 | 32 |
+//! | Listings | 16 | 8 |
+//!
+//! The built-in server allows 10 seconds for the headers of a request, and keeps up to 512 connections open. Beyond
+//! that, a new connection replaces the oldest unauthenticated one. At most 384 authenticated connections are protected
+//! from being replaced. Both numbers shrink if the process may open fewer than 1,024 files (`ulimit -n`).
+//!
 //! # Dashboard sessions
 //!
 //! With `--listen` or `serve`, sessions are kept in the store, so they work on every server that has their key, even

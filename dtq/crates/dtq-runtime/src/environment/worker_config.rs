@@ -18,6 +18,17 @@ const MISSED_HEARTBEATS: u32 = 4;
 /// validates the result. A [`#[dtq::main]`](https://docs.rs/dtq/latest/dtq/attr.main.html) program builds its settings
 /// from flags, environment variables and `dtq.toml` instead.
 ///
+/// # Poison tasks
+/// A task that crashes the process costs every running task an attempt. So a worker runs reclaimed tasks one at a time
+/// if they have lost two attempts in a row, or have only one attempt or crash left. Other tasks keep running beside
+/// them. After ten minutes, the worker starts the next one anyway, unless one more crash would fail the running one
+/// permanently.
+///
+/// With the default `max_crashes` of five, the poison task and the tasks beside it lose attempts 1 and 2 together. Then
+/// those tasks finish one after the other, while the poison task loses attempts 3 to 5 and becomes a dead letter. So
+/// does any of the others that had at most two attempts left. A workflow has no limit on its attempts, so it becomes a
+/// dead letter after it has lost five in a row.
+///
 /// # Examples
 /// ```
 /// use dtq::WorkerConfig;
