@@ -1,5 +1,5 @@
 //! Swarm testing: each seed combines a random subset of the features with a random subset of the faults, and accounts
-//! for every task. See docs/internals/reliability.md.
+//! for every task. See README.md.
 //!
 //! `cargo run -p dtq-tools --bin swarm -- --store redis --seed 1 --runs 10`
 //!

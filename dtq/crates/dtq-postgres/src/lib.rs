@@ -1,5 +1,5 @@
-//! The Postgres store. Its rules are the functions in `sql/`, and each call is one statement. See
-//! docs/internals/postgres.md.
+//! The Postgres store. Its rules are the functions in `sql/`, and each call is one statement. The crate's README.md
+//! explains the design.
 //!
 //! This crate is an internal part of [dtq](https://docs.rs/dtq), and has no stable API. Depend on `dtq` instead.
 
