@@ -550,9 +550,9 @@ pub use dtq_macros::implement;
 /// - `name = "orders"`: the name in logs. Default: the function's name.
 /// - `crate = path`: the path of the dtq crate, if it is renamed or re-exported. Default: `::dtq`.
 ///
-/// Use [`App::subscribe_with`] for values that are only known at run time. The dtq book's chapter "Consuming
-/// external streams" lists the Redis commands that settle each outcome.
+/// Use [`App::subscribe_with`] for values that are only known at run time.
 ///
+#[doc = include_str!("docs/subscriber.md")]
 pub use dtq_macros::subscriber;
 
 /// Turns a set-up function into a worker program, with a Tokio runtime, logging, configuration, graceful shutdown and a
@@ -588,6 +588,7 @@ pub use dtq_macros::subscriber;
 /// | `--url` | `sqlite:dtq.db`, if it exists or under Cargo | the store: see [`Client::connect`] |
 /// | `--queues` | the queues that the tasks name | in strict order (`high,default`) or by weight (`high=3,default`) |
 /// | `--concurrency` | 64 | the maximum number of tasks that run at once |
+/// | `--queue-slots` | none | separate slots for some queues, such as `reports=2` |
 /// | `--threads` | the number of CPU cores | the maximum number of plain functions that run at once |
 /// | `--lease` | `10s` | how long a lease lasts without renewal |
 /// | `--drain-timeout` | `25s` | how long a shutdown waits for running tasks |

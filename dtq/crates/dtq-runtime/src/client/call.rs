@@ -226,7 +226,7 @@ macro_rules! option_methods {
         }
 
         /// Sets how long the record and the result are kept after the task finishes. The default is one hour, and zero
-        /// keeps nothing. A dead letter is always kept for 30 days.
+        /// keeps nothing. It does not apply to a dead letter.
         ///
         /// It must not be shorter than the time for which the task's idempotency key is remembered.
         pub fn retention(mut self, retention: Duration) -> Self {

@@ -117,7 +117,7 @@ use crate::task::definition::{StepTask, Task, TaskDef};
 /// | `tokio::select!`, which polls in random order | [`dtq::select!`](crate::select) |
 /// | `tokio::spawn` | `tokio::join!`, or a workflow as a step |
 /// | awaiting a [`Call`] | [`Flow::run`] or [`Flow::enqueue`] |
-/// | iterating over a `HashMap` or `HashSet`, or passing a `HashSet` to a step | `BTreeMap` or `BTreeSet` |
+/// | iterating over a `HashMap` or `HashSet` | `BTreeMap` or `BTreeSet` |
 ///
 /// Loops, helper functions, `join!`, `join_all` and `FuturesUnordered` are safe. If a replay differs from the history,
 /// or the function panics or awaits a future that `flow` did not return, the workflow is *blocked*: nothing is lost,
