@@ -3,6 +3,7 @@
 use std::fmt;
 
 use super::name::QueueName;
+use super::named_enum::named_enum;
 use super::record::cut;
 use super::timestamp::Timestamp;
 use super::{TaskId, buildable};
@@ -29,101 +30,60 @@ impl Actor {
     }
 }
 
-/// The kind of an administrative action.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum AuditAction {
-    /// Tasks were cancelled.
-    Cancel,
-    /// Finished tasks were requeued.
-    Requeue,
-    /// Delayed or retrying tasks were queued before they were due.
-    RunNow,
-    /// Tasks got other options, such as another priority or due time.
-    Change,
-    /// Dead letters were discarded.
-    Discard,
-    /// Dead letters were deleted.
-    PurgeDeadLetters,
-    /// Tasks of the backlog were cancelled and deleted.
-    PurgeBacklog,
-    /// Records of finished tasks were deleted.
-    Prune,
-    /// A queue was paused.
-    Pause,
-    /// A queue was resumed.
-    Resume,
-    /// Limits of a queue or of a task were set.
-    SetLimits,
-    /// A schedule was added.
-    AddSchedule,
-    /// A schedule was changed.
-    ChangeSchedule,
-    /// A schedule was paused.
-    PauseSchedule,
-    /// A schedule was resumed.
-    ResumeSchedule,
-    /// A schedule was removed.
-    RemoveSchedule,
-    /// A task of a schedule was enqueued by hand.
-    RunSchedule,
-    /// The unreadable signals of a workflow were dropped.
-    DropSignals,
-    /// An action of a newer version.
-    Other,
-}
-
-impl AuditAction {
-    const ALL: [Self; 18] = [
-        Self::Cancel,
-        Self::Requeue,
-        Self::RunNow,
-        Self::Change,
-        Self::Discard,
-        Self::PurgeDeadLetters,
-        Self::PurgeBacklog,
-        Self::Prune,
-        Self::Pause,
-        Self::Resume,
-        Self::SetLimits,
-        Self::AddSchedule,
-        Self::ChangeSchedule,
-        Self::PauseSchedule,
-        Self::ResumeSchedule,
-        Self::RemoveSchedule,
-        Self::RunSchedule,
-        Self::DropSignals,
-    ];
-
-    /// Returns the name used in stores, JSON and the command line.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Cancel => "cancel",
-            Self::Requeue => "requeue",
-            Self::RunNow => "run_now",
-            Self::Change => "change",
-            Self::Discard => "discard",
-            Self::PurgeDeadLetters => "purge_dead_letters",
-            Self::PurgeBacklog => "purge_backlog",
-            Self::Prune => "prune",
-            Self::Pause => "pause",
-            Self::Resume => "resume",
-            Self::SetLimits => "set_limits",
-            Self::AddSchedule => "add_schedule",
-            Self::ChangeSchedule => "change_schedule",
-            Self::PauseSchedule => "pause_schedule",
-            Self::ResumeSchedule => "resume_schedule",
-            Self::RemoveSchedule => "remove_schedule",
-            Self::RunSchedule => "run_schedule",
-            Self::DropSignals => "drop_signals",
-            Self::Other => "other",
-        }
+named_enum!(
+    /// The kind of an administrative action.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+    #[non_exhaustive]
+    pub enum AuditAction {
+        /// Tasks were cancelled.
+        Cancel = "cancel",
+        /// Finished tasks were requeued.
+        Requeue = "requeue",
+        /// Delayed or retrying tasks were queued before they were due.
+        RunNow = "run_now",
+        /// Tasks got other options, such as another priority or due time.
+        Change = "change",
+        /// Dead letters were discarded.
+        Discard = "discard",
+        /// Dead letters were deleted.
+        PurgeDeadLetters = "purge_dead_letters",
+        /// Tasks of the backlog were cancelled and deleted.
+        PurgeBacklog = "purge_backlog",
+        /// Records of finished tasks were deleted.
+        Prune = "prune",
+        /// A queue was paused.
+        Pause = "pause",
+        /// A queue was resumed.
+        Resume = "resume",
+        /// Limits of a queue or of a task were set.
+        SetLimits = "set_limits",
+        /// A schedule was added.
+        AddSchedule = "add_schedule",
+        /// A schedule was changed.
+        ChangeSchedule = "change_schedule",
+        /// A schedule was paused.
+        PauseSchedule = "pause_schedule",
+        /// A schedule was resumed.
+        ResumeSchedule = "resume_schedule",
+        /// A schedule was removed.
+        RemoveSchedule = "remove_schedule",
+        /// A task of a schedule was enqueued by hand.
+        RunSchedule = "run_schedule",
+        /// The unreadable signals of a workflow were dropped.
+        DropSignals = "drop_signals",
+        /// An action of a newer version.
+        Other = "other",
     }
 
+    /// Returns the name used in stores, JSON and the command line.
+    pub const fn as_str(self) -> &'static str;
+);
+
+impl AuditAction {
     /// Returns the action with that name. Unknown names, which a newer version wrote, give [`AuditAction::Other`].
     #[doc(hidden)]
     pub fn from_name(name: &str) -> Self {
-        Self::ALL.into_iter().find(|action| action.as_str() == name).unwrap_or(Self::Other)
+        Self::VARIANTS.into_iter().find(|action| action.as_str() == name).unwrap_or(Self::Other)
     }
 }
 
@@ -174,7 +134,7 @@ mod tests {
 
     #[test]
     fn names_read_back() {
-        for action in AuditAction::ALL {
+        for action in AuditAction::VARIANTS {
             assert_eq!(AuditAction::from_name(action.as_str()), action);
         }
         assert_eq!(AuditAction::from_name("of a newer version"), AuditAction::Other);

@@ -4,89 +4,56 @@ use std::fmt;
 
 use super::buildable;
 use super::id::TaskId;
+use super::named_enum::named_enum;
 use super::timestamp::Timestamp;
 use super::worker::WorkerId;
 
-/// Kinds of lifecycle events.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum EventKind {
-    /// Enqueued, ready or delayed. Also written when a delayed or waiting task becomes ready.
-    Queued,
-    /// Claimed by a worker: an attempt starts.
-    Started,
-    /// Succeeded.
-    Succeeded,
-    /// The task was postponed, for example by a retry, a snooze or a debounce.
-    RetryScheduled,
-    /// The scheduled retry became ready.
-    Retried,
-    /// A workflow began to wait for a step, a signal or a timer.
-    Suspended,
-    /// Failed permanently and kept as a dead letter.
-    DeadLettered,
-    /// Failed permanently.
-    Failed,
-    /// Cancelled by a caller, or by its own handler.
-    Cancelled,
-    /// Expired: not started within its time to live.
-    Expired,
-    /// A duplicate delivery, or an outcome that was reported without a valid lease, was ignored. Nothing changed.
-    DuplicateAbsorbed,
-    /// The attempt's worker or lease was lost, and the task was reclaimed for another attempt.
-    Reclaimed,
-    /// The task returned to its queue without using an attempt, at a shutdown or after a rate limit error.
-    Released,
-    /// Requeued manually after it had finished. Its attempts start again at 1.
-    Requeued,
-    /// A worker sent its first heartbeat.
-    WorkerStarted,
-    /// A worker stopped.
-    WorkerStopped,
-}
+named_enum!(
+    /// Kinds of lifecycle events.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+    #[non_exhaustive]
+    pub enum EventKind {
+        /// Enqueued, ready or delayed. Also written when a delayed or waiting task becomes ready.
+        Queued = "TASK_QUEUED",
+        /// Claimed by a worker: an attempt starts.
+        Started = "TASK_STARTED",
+        /// Succeeded.
+        Succeeded = "TASK_SUCCEEDED",
+        /// The task was postponed, for example by a retry, a snooze or a debounce.
+        RetryScheduled = "TASK_RETRY_SCHEDULED",
+        /// The scheduled retry became ready.
+        Retried = "TASK_RETRIED",
+        /// A workflow began to wait for a step, a signal or a timer.
+        Suspended = "TASK_SUSPENDED",
+        /// Failed permanently and kept as a dead letter.
+        DeadLettered = "TASK_DEAD_LETTERED",
+        /// Failed permanently.
+        Failed = "TASK_FAILED",
+        /// Cancelled by a caller, or by its own handler.
+        Cancelled = "TASK_CANCELLED",
+        /// Expired: not started within its time to live.
+        Expired = "TASK_EXPIRED",
+        /// A duplicate delivery, or an outcome that was reported without a valid lease, was ignored. Nothing changed.
+        DuplicateAbsorbed = "TASK_DUPLICATE_ABSORBED",
+        /// The attempt's worker or lease was lost, and the task was reclaimed for another attempt.
+        Reclaimed = "TASK_RECLAIMED",
+        /// The task returned to its queue without using an attempt, at a shutdown or after a rate limit error.
+        Released = "TASK_RELEASED",
+        /// Requeued manually after it had finished. Its attempts start again at 1.
+        Requeued = "TASK_REQUEUED",
+        /// A worker sent its first heartbeat.
+        WorkerStarted = "WORKER_STARTED",
+        /// A worker stopped.
+        WorkerStopped = "WORKER_STOPPED",
+    }
+
+    /// Returns the name of the event, as documented for consumers.
+    pub const fn as_str(self) -> &'static str;
+);
 
 impl EventKind {
     /// Every kind.
-    pub const ALL: &'static [Self] = &[
-        Self::Queued,
-        Self::Started,
-        Self::Succeeded,
-        Self::RetryScheduled,
-        Self::Retried,
-        Self::Suspended,
-        Self::DeadLettered,
-        Self::Failed,
-        Self::Cancelled,
-        Self::Expired,
-        Self::DuplicateAbsorbed,
-        Self::Reclaimed,
-        Self::Released,
-        Self::Requeued,
-        Self::WorkerStarted,
-        Self::WorkerStopped,
-    ];
-
-    /// Returns the name of the event, as documented for consumers.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Queued => "TASK_QUEUED",
-            Self::Started => "TASK_STARTED",
-            Self::Succeeded => "TASK_SUCCEEDED",
-            Self::RetryScheduled => "TASK_RETRY_SCHEDULED",
-            Self::Retried => "TASK_RETRIED",
-            Self::Suspended => "TASK_SUSPENDED",
-            Self::DeadLettered => "TASK_DEAD_LETTERED",
-            Self::Failed => "TASK_FAILED",
-            Self::Cancelled => "TASK_CANCELLED",
-            Self::Expired => "TASK_EXPIRED",
-            Self::DuplicateAbsorbed => "TASK_DUPLICATE_ABSORBED",
-            Self::Reclaimed => "TASK_RECLAIMED",
-            Self::Released => "TASK_RELEASED",
-            Self::Requeued => "TASK_REQUEUED",
-            Self::WorkerStarted => "WORKER_STARTED",
-            Self::WorkerStopped => "WORKER_STOPPED",
-        }
-    }
+    pub const ALL: &'static [Self] = &Self::VARIANTS;
 
     /// Returns true when the event ends a task.
     pub const fn is_terminal(self) -> bool {

@@ -17,6 +17,7 @@ mod message;
 mod metadata;
 pub mod metrics;
 mod name;
+mod named_enum;
 mod on_failure;
 mod options;
 pub mod outbox;

@@ -11,6 +11,7 @@ use super::buildable;
 use super::id::TaskId;
 use super::metadata::Metadata;
 use super::name::Priority;
+use super::named_enum::named_enum;
 use super::on_failure::FailureHandler;
 use super::policy::Policy;
 use super::progress::{LogLine, Progress};
@@ -21,103 +22,66 @@ use super::timestamp::Timestamp;
 use super::worker::WorkerId;
 use super::workflow::StepKind;
 
-/// The kind of a failure.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum ErrorKind {
-    /// The handler returned an error.
-    Error,
-    /// The handler returned a permanent error, which is not retried.
-    Permanent,
-    /// The handler panicked.
-    Panic,
-    /// The attempt ran longer than its timeout.
-    Timeout,
-    /// The stored arguments cannot be decoded to the handler's types. The task first waits for a
-    /// worker that can decode them, and uses no attempt.
-    Undecodable,
-    /// The result could not be encoded, or was too large.
-    Unencodable,
-    /// The worker has no task with that name.
-    UnknownTask,
-    /// The worker died, or its lease expired.
-    WorkerLost,
-    /// A subscriber requested a retry.
-    Retry,
-    /// An external service rate-limited the task. See
-    /// [`TaskError::rate_limited`](crate::types::task_error::TaskError::rate_limited).
-    RateLimited,
-    /// The task was cancelled.
-    Cancelled,
-    /// A [workflow] cannot continue with this version of the program, for example because its function no
-    /// longer reproduces its history. Workers retry it.
-    ///
-    /// [workflow]: https://docs.rs/dtq/latest/dtq/struct.Flow.html
-    Blocked,
-    /// A workflow could not finish its compensations or final steps, or cannot tell whether a failed step has had its
-    /// effect. It is a dead letter whatever its policy says.
-    Cleanup,
-    /// A workflow has failed, and its compensations have undone it. Nothing is left to clean up, and only a restart
-    /// runs it again.
-    Undone,
-    /// The task has a [secret] whose encryption key the worker lacks. It waits, and uses no attempt.
-    ///
-    /// [secret]: https://docs.rs/dtq/latest/dtq/struct.Secret.html
-    MissingKey,
-    /// The task was cancelled, because a later call with its unique key runs instead. See [`Record::superseded_by`].
-    Superseded,
-    /// The time to live ended. Only an `on_failure` task and `app failures` see this kind.
-    Expired,
-}
+named_enum!(
+    /// The kind of a failure.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+    #[non_exhaustive]
+    pub enum ErrorKind {
+        /// The handler returned an error.
+        Error = "error",
+        /// The handler returned a permanent error, which is not retried.
+        Permanent = "permanent",
+        /// The handler panicked.
+        Panic = "panic",
+        /// The attempt ran longer than its timeout.
+        Timeout = "timeout",
+        /// The stored arguments cannot be decoded to the handler's types. The task first waits for a
+        /// worker that can decode them, and uses no attempt.
+        Undecodable = "undecodable",
+        /// The result could not be encoded, or was too large.
+        Unencodable = "unencodable",
+        /// The worker has no task with that name.
+        UnknownTask = "unknown_task",
+        /// The worker died, or its lease expired.
+        WorkerLost = "worker_lost",
+        /// A subscriber requested a retry.
+        Retry = "retry",
+        /// An external service rate-limited the task. See
+        /// [`TaskError::rate_limited`](crate::types::task_error::TaskError::rate_limited).
+        RateLimited = "rate_limited",
+        /// The task was cancelled.
+        Cancelled = "cancelled",
+        /// A [workflow] cannot continue with this version of the program, for example because its function no
+        /// longer reproduces its history. Workers retry it.
+        ///
+        /// [workflow]: https://docs.rs/dtq/latest/dtq/struct.Flow.html
+        Blocked = "blocked",
+        /// A workflow could not finish its compensations or final steps, or cannot tell whether a failed step has had
+        /// its effect. It is a dead letter whatever its policy says.
+        Cleanup = "cleanup",
+        /// A workflow has failed, and its compensations have undone it. Nothing is left to clean up, and only a restart
+        /// runs it again.
+        Undone = "undone",
+        /// The task has a [secret] whose encryption key the worker lacks. It waits, and uses no attempt.
+        ///
+        /// [secret]: https://docs.rs/dtq/latest/dtq/struct.Secret.html
+        MissingKey = "missing_key",
+        /// The task was cancelled, because a later call with its unique key runs instead. See
+        /// [`Record::superseded_by`].
+        Superseded = "superseded",
+        /// The time to live ended. Only an `on_failure` task and `app failures` see this kind.
+        Expired = "expired",
+    }
+
+    /// Returns the name used in stores, JSON and logs.
+    pub const fn as_str(self) -> &'static str;
+);
 
 impl ErrorKind {
     /// Returns true for the errors of a saga whose function has ended, and which therefore refuses signals.
     #[doc(hidden)]
     pub const fn ends_saga(self) -> bool {
         matches!(self, Self::Cleanup | Self::Undone)
-    }
-
-    const ALL: [Self; 17] = [
-        Self::Error,
-        Self::Permanent,
-        Self::Panic,
-        Self::Timeout,
-        Self::Undecodable,
-        Self::Unencodable,
-        Self::UnknownTask,
-        Self::WorkerLost,
-        Self::Retry,
-        Self::RateLimited,
-        Self::Cancelled,
-        Self::Blocked,
-        Self::Cleanup,
-        Self::Undone,
-        Self::MissingKey,
-        Self::Superseded,
-        Self::Expired,
-    ];
-
-    /// Returns the name used in stores, JSON and logs.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Error => "error",
-            Self::Permanent => "permanent",
-            Self::Panic => "panic",
-            Self::Timeout => "timeout",
-            Self::Undecodable => "undecodable",
-            Self::Unencodable => "unencodable",
-            Self::UnknownTask => "unknown_task",
-            Self::WorkerLost => "worker_lost",
-            Self::Retry => "retry",
-            Self::RateLimited => "rate_limited",
-            Self::Cancelled => "cancelled",
-            Self::Blocked => "blocked",
-            Self::Cleanup => "cleanup",
-            Self::Undone => "undone",
-            Self::MissingKey => "missing_key",
-            Self::Superseded => "superseded",
-            Self::Expired => "expired",
-        }
     }
 
     /// Returns true for the kinds with which a task ends as `cancelled`.
@@ -127,7 +91,7 @@ impl ErrorKind {
 
     /// Returns the kind with that name. Unknown names, which a newer version wrote, give [`ErrorKind::Error`].
     pub fn from_name(name: &str) -> Self {
-        Self::ALL.into_iter().find(|kind| kind.as_str() == name).unwrap_or(Self::Error)
+        Self::VARIANTS.into_iter().find(|kind| kind.as_str() == name).unwrap_or(Self::Error)
     }
 
     /// Returns true if another worker may be able to run the task, so that it waits without using an attempt.
@@ -161,8 +125,8 @@ impl<'de> Deserialize<'de> for ErrorKind {
 impl FromStr for ErrorKind {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        let known = || Self::ALL.map(Self::as_str).join(", ");
-        Self::ALL
+        let known = || Self::VARIANTS.map(Self::as_str).join(", ");
+        Self::VARIANTS
             .into_iter()
             .find(|kind| kind.as_str().eq_ignore_ascii_case(&text.replace('-', "_")))
             .ok_or_else(|| format!("{text:?} is not an error kind; the kinds are {}", known()))
@@ -562,7 +526,7 @@ mod tests {
 
     #[test]
     fn kinds_read_back() {
-        for kind in ErrorKind::ALL {
+        for kind in ErrorKind::VARIANTS {
             assert_eq!((kind.to_string().parse(), ErrorKind::from_name(kind.as_str())), (Ok(kind), kind));
         }
         let error = "pannic".parse::<ErrorKind>().unwrap_err();

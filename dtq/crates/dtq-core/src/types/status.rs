@@ -5,70 +5,50 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// The status of a task.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Status {
-    /// Not due yet: it was enqueued with a delay, or it snoozed.
-    Delayed,
-    /// Ready for a worker.
-    Queued,
-    /// Leased to a worker.
-    Running,
-    /// Failed, and its retry is not due yet.
-    Retrying,
-    /// Either a suspended [workflow] that is waiting for a step, a signal or a timer, or a task in an
-    /// ordered group or with a unique key that is waiting for earlier tasks to finish.
-    ///
-    /// [workflow]: https://docs.rs/dtq/latest/dtq/struct.Flow.html
-    Waiting,
-    /// Succeeded.
-    Succeeded,
-    /// Failed permanently, with dead letters disabled.
-    Failed,
-    /// Failed permanently and kept as a dead letter.
-    DeadLettered,
-    /// Cancelled before it finished, by a caller or by its own handler, or superseded by a later task.
-    Cancelled,
-    /// Expired: not started within its time to live.
-    Expired,
-}
+use super::named_enum::named_enum;
+
+named_enum!(
+    /// The status of a task.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum Status {
+        /// Not due yet: it was enqueued with a delay, or it snoozed.
+        Delayed = "delayed",
+        /// Ready for a worker.
+        Queued = "queued",
+        /// Leased to a worker.
+        Running = "running",
+        /// Failed, and its retry is not due yet.
+        Retrying = "retrying",
+        /// Either a suspended [workflow] that is waiting for a step, a signal or a timer, or a task in an
+        /// ordered group or with a unique key that is waiting for earlier tasks to finish.
+        ///
+        /// [workflow]: https://docs.rs/dtq/latest/dtq/struct.Flow.html
+        Waiting = "waiting",
+        /// Succeeded.
+        Succeeded = "succeeded",
+        /// Failed permanently, with dead letters disabled.
+        Failed = "failed",
+        /// Failed permanently and kept as a dead letter.
+        DeadLettered = "dead_lettered",
+        /// Cancelled before it finished, by a caller or by its own handler, or superseded by a later task.
+        Cancelled = "cancelled",
+        /// Expired: not started within its time to live.
+        Expired = "expired",
+    }
+
+    /// Returns the name used in stores, JSON and the command line.
+    pub const fn as_str(self) -> &'static str;
+);
 
 impl Status {
     /// Every status, in the order in which a task can reach them.
-    pub const ALL: [Self; 10] = [
-        Self::Delayed,
-        Self::Queued,
-        Self::Running,
-        Self::Retrying,
-        Self::Waiting,
-        Self::Succeeded,
-        Self::Failed,
-        Self::DeadLettered,
-        Self::Cancelled,
-        Self::Expired,
-    ];
+    pub const ALL: [Self; 10] = Self::VARIANTS;
 
     /// The statuses of tasks that are not finished.
     pub const UNFINISHED: [Self; 5] = [Self::Running, Self::Retrying, Self::Queued, Self::Delayed, Self::Waiting];
 
     /// The statuses of a queue's backlog: the tasks that are neither finished nor running.
     pub const BACKLOG: [Self; 4] = [Self::Retrying, Self::Queued, Self::Delayed, Self::Waiting];
-
-    /// Returns the name used in stores, JSON and the command line.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Delayed => "delayed",
-            Self::Queued => "queued",
-            Self::Running => "running",
-            Self::Retrying => "retrying",
-            Self::Waiting => "waiting",
-            Self::Succeeded => "succeeded",
-            Self::Failed => "failed",
-            Self::DeadLettered => "dead_lettered",
-            Self::Cancelled => "cancelled",
-            Self::Expired => "expired",
-        }
-    }
 
     /// Returns true when the task is finished. It then runs again only when it is requeued.
     pub const fn is_terminal(self) -> bool {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt::Display;
 
+use dtq_core::named_enum;
 use dtq_core::store::{History, HistoryCursor, StoreError};
 use dtq_core::types::stored_secrets::redacted_text;
 use dtq_core::types::{Attempt, Status, TaskId, Timestamp};
@@ -85,57 +86,45 @@ pub struct HistoryEvent {
     pub source: Option<String>,
 }
 
-/// The kind of a [`HistoryEvent`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-#[non_exhaustive]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
-pub enum HistoryEventKind {
-    /// [`Flow::run`](crate::Flow::run) or [`Flow::run_many`](crate::Flow::run_many).
-    Step,
-    /// A step that is a [pivot](crate::Step::pivot).
-    Pivot,
-    /// A [compensation](crate::Step::compensate). One that does not apply is left out.
-    Compensation,
-    /// [`Flow::finally`](crate::Flow::finally).
-    Finally,
-    /// A detached task of [`Flow::enqueue`](crate::Flow::enqueue).
-    Enqueue,
-    /// [`Flow::sleep`](crate::Flow::sleep) or [`Flow::sleep_until`](crate::Flow::sleep_until).
-    Timer,
-    /// A wait for a signal, or a signal that is unread.
-    Signal,
-    /// The first marker of a [patch](crate::Flow::patched).
-    Patch,
-    /// The request to cancel the workflow.
-    Cancellation,
-    /// A requeue of the workflow.
-    Requeue,
-    /// The `on_failure` task of the workflow, or of one of its steps.
-    OnFailure,
-}
+named_enum!(
+    /// The kind of a [`HistoryEvent`].
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+    #[serde(rename_all = "snake_case")]
+    #[non_exhaustive]
+    #[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+    pub enum HistoryEventKind {
+        /// [`Flow::run`](crate::Flow::run) or [`Flow::run_many`](crate::Flow::run_many).
+        Step = "step",
+        /// A step that is a [pivot](crate::Step::pivot).
+        Pivot = "pivot",
+        /// A [compensation](crate::Step::compensate). One that does not apply is left out.
+        Compensation = "compensation",
+        /// [`Flow::finally`](crate::Flow::finally).
+        Finally = "finally",
+        /// A detached task of [`Flow::enqueue`](crate::Flow::enqueue).
+        Enqueue = "enqueue",
+        /// [`Flow::sleep`](crate::Flow::sleep) or [`Flow::sleep_until`](crate::Flow::sleep_until).
+        Timer = "timer",
+        /// A wait for a signal, or a signal that is unread.
+        Signal = "signal",
+        /// The first marker of a [patch](crate::Flow::patched).
+        Patch = "patch",
+        /// The request to cancel the workflow.
+        Cancellation = "cancellation",
+        /// A requeue of the workflow.
+        Requeue = "requeue",
+        /// The `on_failure` task of the workflow, or of one of its steps.
+        OnFailure = "on_failure",
+    }
+
+    /// Returns its name in JSON, such as `on_failure`.
+    pub const fn as_str(self) -> &'static str;
+);
 
 impl HistoryEventKind {
     /// Returns true if the workflow awaits the tasks of such an event.
     pub const fn is_step(self) -> bool {
         matches!(self, Self::Step | Self::Pivot | Self::Compensation | Self::Finally)
-    }
-
-    /// Returns its name in JSON, such as `on_failure`.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Step => "step",
-            Self::Pivot => "pivot",
-            Self::Compensation => "compensation",
-            Self::Finally => "finally",
-            Self::Enqueue => "enqueue",
-            Self::Timer => "timer",
-            Self::Signal => "signal",
-            Self::Patch => "patch",
-            Self::Cancellation => "cancellation",
-            Self::Requeue => "requeue",
-            Self::OnFailure => "on_failure",
-        }
     }
 }
 

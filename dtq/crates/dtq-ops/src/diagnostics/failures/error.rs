@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use dtq_core::named_enum;
 use dtq_core::types::{ErrorKind, QueueName, TaskId, Timestamp};
 use dtq_runtime::admin::TaskFilter;
 
@@ -87,26 +88,31 @@ pub(crate) struct Selection {
     pub(crate) selected: u64,
 }
 
-/// Whether an error needs attention.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum ErrorState {
-    /// The error is far more frequent than usual, or a task needs a person, and nothing shows that the cause is gone.
-    Failing,
-    /// The cause seems to be gone, but tasks have not been retried or requeued yet.
-    Recovering,
-    /// An operator has paused the queue, the group or the task.
-    Paused,
-    /// The tasks are in one of a few groups that fail while the others succeed.
-    Isolated,
-    /// Workflows have handled the error, or were undone.
-    Handled,
-    /// The error is about as frequent as usual, or its tasks have just met a rate limit.
-    Minor,
-    /// The tasks have been dead letters for more than eight hours.
-    Old,
-}
+named_enum!(
+    /// Whether an error needs attention.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
+    #[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+    #[serde(rename_all = "lowercase")]
+    pub(crate) enum ErrorState {
+        /// The error is far more frequent than usual, or a task needs a person, and nothing shows that the cause is
+        /// gone.
+        Failing = "failing",
+        /// The cause seems to be gone, but tasks have not been retried or requeued yet.
+        Recovering = "recovering",
+        /// An operator has paused the queue, the group or the task.
+        Paused = "paused",
+        /// The tasks are in one of a few groups that fail while the others succeed.
+        Isolated = "isolated",
+        /// Workflows have handled the error, or were undone.
+        Handled = "handled",
+        /// The error is about as frequent as usual, or its tasks have just met a rate limit.
+        Minor = "minor",
+        /// The tasks have been dead letters for more than eight hours.
+        Old = "old",
+    }
+
+    pub(crate) const fn as_str(self) -> &'static str;
+);
 
 /// The narrowest pause that stops all tasks with an error.
 pub(crate) enum PauseScope<'a> {
@@ -273,20 +279,6 @@ impl Selection {
         match self.selected.saturating_sub(self.count) {
             0 => None,
             others => Some(format!("also applies to {} with another error or group", count(others, "task"))),
-        }
-    }
-}
-
-impl ErrorState {
-    pub(crate) const fn as_str(self) -> &'static str {
-        match self {
-            Self::Failing => "failing",
-            Self::Recovering => "recovering",
-            Self::Paused => "paused",
-            Self::Isolated => "isolated",
-            Self::Handled => "handled",
-            Self::Minor => "minor",
-            Self::Old => "old",
         }
     }
 }
