@@ -82,8 +82,4 @@ impl PostgresStore {
     }
 }
 
-impl std::fmt::Debug for PostgresStore {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("PostgresStore").field("address", &self.location.address).finish_non_exhaustive()
-    }
-}
+dtq_core::impl_debug!(PostgresStore { address: self.location.address, .. });

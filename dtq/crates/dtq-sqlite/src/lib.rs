@@ -173,8 +173,4 @@ impl SqliteStore {
     }
 }
 
-impl std::fmt::Debug for SqliteStore {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SqliteStore").field("address", &self.name).finish_non_exhaustive()
-    }
-}
+dtq_core::impl_debug!(SqliteStore { address: self.name, .. });

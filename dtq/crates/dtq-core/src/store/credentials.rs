@@ -1,6 +1,5 @@
 //! Credentials that can change while the process runs. Each new connection fetches them.
 
-use std::fmt;
 use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -8,6 +7,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
+use crate::types::formatting::impl_debug;
 use crate::types::task_error::BoxError;
 
 /// The login for a new connection to a server.
@@ -29,11 +29,7 @@ impl Credentials {
     }
 }
 
-impl fmt::Debug for Credentials {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Credentials").field("user", &self.user).finish_non_exhaustive()
-    }
-}
+impl_debug!(Credentials { user: self.user, .. });
 
 /// A callback that returns the current [`Credentials`], such as a short-lived token of a cloud provider.
 ///
@@ -85,8 +81,4 @@ pub async fn fetch(provider: &CredentialsProvider) -> Result<(Option<String>, St
     Ok((user, password))
 }
 
-impl fmt::Debug for CredentialsProvider {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CredentialsProvider").finish_non_exhaustive()
-    }
-}
+impl_debug!(CredentialsProvider { .. });

@@ -1,7 +1,6 @@
 //! The audit log: administrative actions, by whom they were done, and why.
 
-use std::fmt;
-
+use super::formatting::forward_fmt;
 use super::name::QueueName;
 use super::named_enum::named_enum;
 use super::record::cut;
@@ -87,11 +86,7 @@ impl AuditAction {
     }
 }
 
-impl fmt::Display for AuditAction {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.as_str())
-    }
-}
+forward_fmt!(Display for AuditAction => self.as_str());
 
 buildable!(
     /// One administrative action. The store writes the entry in the same transition as the action.

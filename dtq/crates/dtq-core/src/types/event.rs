@@ -1,8 +1,7 @@
 //! The types of `dtq::types::event`.
 
-use std::fmt;
-
 use super::buildable;
+use super::formatting::forward_fmt;
 use super::id::TaskId;
 use super::named_enum::named_enum;
 use super::timestamp::Timestamp;
@@ -96,11 +95,7 @@ impl EventKind {
     }
 }
 
-impl fmt::Display for EventKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.as_str())
-    }
-}
+forward_fmt!(Display for EventKind => self.as_str());
 
 buildable!(
     /// One event. `task` and `attempt` are set for task events, `worker` for worker events.

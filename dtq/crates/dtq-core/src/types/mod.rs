@@ -7,6 +7,7 @@ pub mod const_text;
 mod counts;
 pub mod event;
 mod fields;
+pub(crate) mod formatting;
 mod guesses;
 mod id;
 mod keys;

@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
+use super::formatting::forward_fmt;
+
 /// The maximum length of a queue or task name in bytes.
 const MAX_LEN: usize = 64;
 
@@ -59,11 +61,7 @@ impl fmt::Display for QueueName {
     }
 }
 
-impl fmt::Debug for QueueName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.0, f)
-    }
-}
+forward_fmt!(Debug for QueueName => self.0);
 
 impl Serialize for QueueName {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -151,11 +149,7 @@ impl Default for Priority {
     }
 }
 
-impl fmt::Display for Priority {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(&self.0, f)
-    }
-}
+forward_fmt!(Display for Priority => self.0);
 
 impl<'de> Deserialize<'de> for Priority {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::buildable;
+use super::formatting::{forward_fmt, impl_debug};
 use super::id::TaskId;
 use super::metadata::Metadata;
 use super::name::Priority;
@@ -101,11 +102,7 @@ impl ErrorKind {
     }
 }
 
-impl fmt::Display for ErrorKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.as_str())
-    }
-}
+forward_fmt!(Display for ErrorKind => self.as_str());
 
 /// Serializes the name of the kind, such as `"worker_lost"`.
 impl Serialize for ErrorKind {
@@ -154,11 +151,7 @@ impl PartialEq for Failure {
 
 impl Eq for Failure {}
 
-impl fmt::Debug for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Failure").field("kind", &self.kind).field("message", &self.message).finish_non_exhaustive()
-    }
-}
+impl_debug!(Failure { kind: self.kind, message: self.message, .. });
 
 impl Failure {
     /// The maximum length of a message in bytes. A longer one is truncated.

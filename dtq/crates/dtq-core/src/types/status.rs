@@ -1,10 +1,10 @@
 //! The statuses of a task.
 
-use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::formatting::forward_fmt;
 use super::named_enum::named_enum;
 
 named_enum!(
@@ -77,11 +77,7 @@ impl Status {
     }
 }
 
-impl fmt::Display for Status {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.as_str())
-    }
-}
+forward_fmt!(Display for Status => self.as_str());
 
 /// Serializes the name of the status, such as `"dead_lettered"`.
 impl Serialize for Status {

@@ -6,6 +6,8 @@ use std::error::Error as StdError;
 use std::fmt;
 use std::time::Duration;
 
+use super::formatting::forward_fmt;
+
 /// A boxed error that can be sent between threads.
 pub type BoxError = Box<dyn StdError + Send + Sync>;
 
@@ -274,11 +276,7 @@ impl fmt::Debug for Mark {
     }
 }
 
-impl fmt::Display for Mark {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self.source.error(), f)
-    }
-}
+forward_fmt!(Display for Mark => self.source.error());
 
 impl StdError for Mark {
     fn source(&self) -> Option<&(dyn StdError + 'static)> {
@@ -292,11 +290,7 @@ impl From<TaskError> for ClassifiedError {
     }
 }
 
-impl fmt::Display for ClassifiedError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(&self.0, f)
-    }
-}
+forward_fmt!(Display for ClassifiedError => self.0);
 
 impl fmt::Debug for ClassifiedError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

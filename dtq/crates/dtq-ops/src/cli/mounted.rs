@@ -126,12 +126,10 @@ impl Cli {
     }
 }
 
-/// Leaves out the arguments, which may contain passwords.
-impl std::fmt::Debug for Cli {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Cli").field("name", &self.name).finish_non_exhaustive()
-    }
-}
+dtq_core::impl_debug!(
+    /// Leaves out the arguments, which may contain passwords.
+    Cli { name: self.name, .. }
+);
 
 /// Refuses a subcommand in which the program would consume a flag that is meant for dtq.
 ///

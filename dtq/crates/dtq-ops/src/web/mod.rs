@@ -159,7 +159,6 @@ mod streams;
 mod submission;
 mod visibility;
 
-use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -385,8 +384,4 @@ async fn enforce_timeout(request: Request, next: Next) -> Result<Response, HttpE
         .map_err(|_| HttpError::unavailable("the request timed out after 60 seconds; retry later"))
 }
 
-impl fmt::Debug for Site {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Site").field("client", &self.client).finish_non_exhaustive()
-    }
-}
+dtq_core::impl_debug!(Site { client: self.client, .. });

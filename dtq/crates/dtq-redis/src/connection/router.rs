@@ -226,8 +226,4 @@ pub(crate) async fn poll<T, F: Future<Output = Result<T>>>(
     }
 }
 
-impl std::fmt::Debug for Router {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Router").field("address", &self.url.address.as_str()).finish_non_exhaustive()
-    }
-}
+dtq_core::impl_debug!(Router { address: self.url.address.as_str(), .. });

@@ -488,8 +488,4 @@ impl Connections {
     }
 }
 
-impl std::fmt::Debug for Connections {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Connections").field("address", &self.address.to_string()).finish_non_exhaustive()
-    }
-}
+dtq_core::impl_debug!(Connections { address: self.address.to_string(), .. });

@@ -233,11 +233,7 @@ impl<T> Clone for TaskList<T> {
     }
 }
 
-impl<T> fmt::Debug for TaskList<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("TaskList").field(&self.search).finish()
-    }
-}
+dtq_core::impl_debug!(TaskList<T>(self.search));
 
 impl<T> fmt::Debug for RowPage<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

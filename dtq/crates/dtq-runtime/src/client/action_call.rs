@@ -1,6 +1,5 @@
 //! Cancellations and changes as values, so that they can also be part of a database transaction.
 
-use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -99,8 +98,4 @@ impl<R> Future for ActionCall<R> {
     }
 }
 
-impl<R> fmt::Debug for ActionCall<R> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("ActionCall").field(&self.deferred).finish()
-    }
-}
+dtq_core::impl_debug!(ActionCall<R>(self.deferred));

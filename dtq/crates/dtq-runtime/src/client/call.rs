@@ -1,6 +1,5 @@
 //! Calls as values: options are set on a call, and awaiting the call enqueues the task.
 
-use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{self, Poll};
@@ -428,11 +427,7 @@ impl<T: Task> Future for Call<T> {
     }
 }
 
-impl<T: Task> fmt::Debug for Call<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Call").field("task", &self.options.def.name).finish_non_exhaustive()
-    }
-}
+dtq_core::impl_debug!(Call<T: Task> { task: self.options.def.name, .. });
 
 /// Many calls of one task that share their options and have not been enqueued yet.
 ///
@@ -521,14 +516,7 @@ impl<T: Task> Future for CallMany<T> {
     }
 }
 
-impl<T: Task> fmt::Debug for CallMany<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CallMany")
-            .field("task", &self.options.def.name)
-            .field("calls", &self.calls.len())
-            .finish_non_exhaustive()
-    }
-}
+dtq_core::impl_debug!(CallMany<T: Task> { task: self.options.def.name, calls: self.calls.len(), .. });
 
 fn unencodable(def: &TaskDef, error: &serde_json::Error, limit: usize) -> EnqueueError {
     let task = def.name.to_owned();

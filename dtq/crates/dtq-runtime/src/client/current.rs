@@ -1,6 +1,5 @@
 //! The client that `enqueue` uses when the call names none.
 
-use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -33,11 +32,7 @@ impl<F: Future> Future for ClientScope<F> {
     }
 }
 
-impl<F> fmt::Debug for ClientScope<F> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ClientScope").finish_non_exhaustive()
-    }
-}
+dtq_core::impl_debug!(ClientScope<F> { .. });
 
 /// Returns the client of the surrounding scope, or else the default.
 pub(super) fn get(purpose: Purpose) -> Result<Client, StoreError> {

@@ -1,6 +1,5 @@
 //! Handles to enqueued tasks.
 
-use std::fmt;
 use std::future::Future;
 use std::marker::PhantomData;
 use std::ops::ControlFlow;
@@ -388,8 +387,4 @@ impl<T> Clone for Handle<T> {
     }
 }
 
-impl<T> fmt::Debug for Handle<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Handle").field(&self.id).finish()
-    }
-}
+dtq_core::impl_debug!(Handle<T>(self.id));

@@ -32,7 +32,6 @@ pub(crate) mod schedules;
 pub mod validation;
 mod watch;
 
-use std::fmt;
 #[cfg(feature = "sqlite")]
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -582,11 +581,7 @@ impl Client {
     }
 }
 
-impl fmt::Debug for Client {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Client").field("limits", self.limits()).finish_non_exhaustive()
-    }
-}
+dtq_core::impl_debug!(Client { limits: self.limits(), .. });
 
 #[cfg(test)]
 #[cfg(all(feature = "cli", feature = "web", feature = "sqlite"))]

@@ -4,7 +4,6 @@
 //! (`report_reader.rs`). It reads only when it is polled, so a slow consumer needs no buffer.
 
 use std::collections::{HashSet, VecDeque};
-use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -76,11 +75,7 @@ impl<T> Stream for Watch<T> {
     }
 }
 
-impl<T> fmt::Debug for Watch<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Watch").finish_non_exhaustive()
-    }
-}
+dtq_core::impl_debug!(Watch<T> { .. });
 
 impl Watch<Arc<Record>> {
     /// Replaces the final record with a result.

@@ -10,7 +10,6 @@ pub(crate) mod shared_state;
 #[cfg(feature = "task-log")]
 pub(crate) mod task_log;
 
-use std::fmt;
 use std::future::Future;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -96,11 +95,7 @@ struct Inner {
     repeated_as: std::sync::OnceLock<u32>,
 }
 
-impl fmt::Debug for Context {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Context").field("lease", &self.inner.lease).finish_non_exhaustive()
-    }
-}
+dtq_core::impl_debug!(Context { lease: self.inner.lease, .. });
 
 impl Context {
     #[allow(clippy::too_many_arguments, reason = "the worker has one call")]

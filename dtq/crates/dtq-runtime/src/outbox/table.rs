@@ -207,11 +207,7 @@ impl Outbox {
     }
 }
 
-impl fmt::Debug for Outbox {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Outbox").field("dialect", &self.dialect()).finish_non_exhaustive()
-    }
-}
+dtq_core::impl_debug!(Outbox { dialect: self.dialect(), .. });
 
 impl RowState {
     /// Returns the text for the `error` column. It is escaped to printable ASCII, because a character that the database

@@ -1,6 +1,5 @@
 //! Middleware: functions of the program that run around every attempt.
 
-use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,11 +53,7 @@ impl super::Registry {
     }
 }
 
-impl fmt::Debug for Middleware {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Middleware").field(&self.0.len()).finish()
-    }
-}
+dtq_core::impl_debug!(Middleware(self.0.len()));
 
 /// The rest of an attempt: the remaining middleware, and then the task function. See
 /// [`App::middleware`](crate::App::middleware).
@@ -128,8 +123,4 @@ impl Next {
     }
 }
 
-impl fmt::Debug for Next {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Next").field("ctx", &self.call.ctx).finish_non_exhaustive()
-    }
-}
+dtq_core::impl_debug!(Next { ctx: self.call.ctx, .. });

@@ -1,6 +1,5 @@
 //! The program's functions that redact error messages.
 
-use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
@@ -42,8 +41,4 @@ fn redact(function: &Function, message: &str) -> String {
     redacted.unwrap_or_else(|_| "[redacted: the `App::redact_errors` function panicked]".to_owned())
 }
 
-impl fmt::Debug for ErrorRedaction {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("ErrorRedaction").field(&self.0.len()).finish()
-    }
-}
+dtq_core::impl_debug!(ErrorRedaction(self.0.len()));

@@ -45,7 +45,6 @@ mod snapshot;
 pub use crate::guesses::{TestHarness, TestHarness as TestWorker};
 
 use std::collections::HashMap;
-use std::fmt;
 use std::future::Future;
 use std::marker::PhantomData;
 use std::panic::Location;
@@ -401,11 +400,7 @@ impl<T: Task> Implementation for Stub<T> {
     }
 }
 
-impl fmt::Debug for TestApp {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TestApp").field("now", &self.now()).finish_non_exhaustive()
-    }
-}
+dtq_core::impl_debug!(TestApp { now: self.now(), .. });
 
 /// Formats a duration as text.
 fn format_duration(duration: Duration) -> String {
@@ -414,7 +409,7 @@ fn format_duration(duration: Duration) -> String {
 
 /// Writes a line to standard error. Unlike the output of `eprintln!`, it is shown at once, even if the test passes.
 #[cfg(feature = "test-util")]
-fn print(source: impl fmt::Display, text: &str) {
+fn print(source: impl std::fmt::Display, text: &str) {
     use std::io::Write;
     let _ = writeln!(std::io::stderr(), "{source}: {text}");
 }

@@ -1,6 +1,5 @@
 //! Futures of the program, such as a web server, that run and drain with the worker.
 
-use std::fmt;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
@@ -60,8 +59,4 @@ impl Service {
     }
 }
 
-impl fmt::Debug for Service {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Service").field(&self.name).finish()
-    }
-}
+dtq_core::impl_debug!(Service(self.name));

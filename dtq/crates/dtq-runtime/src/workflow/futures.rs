@@ -4,7 +4,6 @@
 //! the function receives results one at a time, in an order that can be recorded, whatever combinators it uses.
 
 use std::collections::HashMap;
-use std::fmt;
 use std::mem::take;
 use std::panic::Location;
 use std::pin::Pin;
@@ -414,11 +413,7 @@ impl<T> Drop for FlowFuture<T> {
     }
 }
 
-impl<T> fmt::Debug for FlowFuture<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("FlowFuture").finish_non_exhaustive()
-    }
-}
+dtq_core::impl_debug!(FlowFuture<T> { .. });
 
 pub(super) fn step<T: DeserializeOwned>(value: Value) -> Result<Result<T, StepError>, String> {
     steps(value)?.pop().ok_or_else(|| "it has no result".to_owned())

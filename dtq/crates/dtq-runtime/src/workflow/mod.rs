@@ -51,7 +51,6 @@ mod saga;
 pub(crate) mod signals;
 mod step;
 
-use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Poll;
 use std::time::Duration;
@@ -578,8 +577,4 @@ fn tasks_within(calls: &impl Calls, max_payload: usize) -> Result<Vec<NewTask>, 
     }
 }
 
-impl fmt::Debug for Flow {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Flow").field(&self.id).finish()
-    }
-}
+dtq_core::impl_debug!(Flow(self.id));

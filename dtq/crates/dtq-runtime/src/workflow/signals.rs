@@ -1,7 +1,6 @@
 //! What clients send to a workflow: typed signals, and forced cancellations.
 
 use std::borrow::Cow;
-use std::fmt;
 use std::marker::PhantomData;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -72,11 +71,7 @@ impl<T> Clone for Signal<T> {
     }
 }
 
-impl<T> fmt::Debug for Signal<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Signal").field(&self.name).finish()
-    }
-}
+dtq_core::impl_debug!(Signal<T>(self.name));
 
 /// Checks the name of a signal, and encodes its value.
 pub(crate) fn encode<T: Serialize>(name: &str, value: &T) -> Result<Box<RawValue>, String> {
@@ -177,11 +172,7 @@ impl<T: Serialize> Future for SignalCall<T> {
     }
 }
 
-impl<T> fmt::Debug for SignalCall<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SignalCall").field("name", &self.name).finish_non_exhaustive()
-    }
-}
+dtq_core::impl_debug!(SignalCall<T> { name: self.name, .. });
 
 impl EncodedSignal {
     async fn send(self, is_known_workflow: bool) -> Result<(), SignalError> {

@@ -1,7 +1,6 @@
 //! The futures of steps, on which a workflow declares compensations and pivots.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -306,14 +305,6 @@ impl<T> Future for Steps<T> {
     }
 }
 
-impl<T> fmt::Debug for Step<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Step").finish_non_exhaustive()
-    }
-}
+dtq_core::impl_debug!(Step<T> { .. });
 
-impl<T> fmt::Debug for Steps<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Steps").field("count", &self.count).finish_non_exhaustive()
-    }
-}
+dtq_core::impl_debug!(Steps<T> { count: self.count, .. });

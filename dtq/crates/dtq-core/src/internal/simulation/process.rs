@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::scheduler::{Scheduler, TaskNumber};
 use crate::internal::lock;
+use crate::types::formatting::impl_debug;
 
 thread_local! {
     /// The process whose task is being polled.
@@ -133,11 +134,7 @@ impl Process {
     }
 }
 
-impl std::fmt::Debug for Process {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Process").finish_non_exhaustive()
-    }
-}
+impl_debug!(Process { .. });
 
 /// Makes a process the current one again when it is dropped. Also records a panic.
 struct Restore(Option<Process>);

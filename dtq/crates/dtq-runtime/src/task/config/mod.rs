@@ -10,7 +10,6 @@ mod file;
 mod options;
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::panic::Location;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -169,11 +168,7 @@ fn check_name<D: Copy>(what: &str, name: &str, settings: &Settings<D>, known: &[
     Err(format!("{source}: this program has no {what} named `{name}`: {remedy}"))
 }
 
-impl fmt::Debug for Config {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Config").field("tasks", &self.tasks).field("queues", &self.queues).finish_non_exhaustive()
-    }
-}
+dtq_core::impl_debug!(Config { tasks: self.tasks, queues: self.queues, .. });
 
 /// The configured options of each task and each queue, by name.
 #[derive(Debug, Default)]

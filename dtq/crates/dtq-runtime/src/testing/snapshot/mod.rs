@@ -15,7 +15,7 @@ mod values;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::Path;
-use std::{env, fmt, fs};
+use std::{env, fs};
 
 use format::Shapes;
 use program::Program;
@@ -138,11 +138,7 @@ impl Snapshot {
     }
 }
 
-impl fmt::Debug for Snapshot {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Snapshot").finish_non_exhaustive()
-    }
-}
+dtq_core::impl_debug!(Snapshot { .. });
 
 /// Encodes a value with its secrets as plain values.
 fn plain_json(value: &impl Serialize) -> Result<Value, Box<dyn std::error::Error>> {

@@ -38,11 +38,7 @@ pub(super) struct WorkflowHost {
     pub(super) last_write: Mutex<Option<AdvanceRequest>>,
 }
 
-impl std::fmt::Debug for WorkflowHost {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("WorkflowHost").finish_non_exhaustive()
-    }
-}
+dtq_core::impl_debug!(WorkflowHost { .. });
 
 impl WorkflowHost {
     pub(super) fn new(

@@ -28,11 +28,7 @@ pub(super) struct Subscription {
     pub(super) reader_stopped: CancellationToken,
 }
 
-impl std::fmt::Debug for Subscription {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Subscription").field("def", self.def()).finish_non_exhaustive()
-    }
-}
+dtq_core::impl_debug!(Subscription { def: self.def(), .. });
 
 impl Subscription {
     pub(super) fn new(
