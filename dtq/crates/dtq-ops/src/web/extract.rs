@@ -2,20 +2,35 @@
 
 use std::sync::Arc;
 
-use axum::extract::rejection::{PathRejection, QueryRejection};
+use axum::Extension;
+use axum::extract::rejection::{ExtensionRejection, PathRejection, QueryRejection};
 use axum::extract::{FromRequestParts, Path, Query, State};
 use axum::http::request::Parts;
 use axum::response::Response;
-use dtq_core::types::{ParseTaskIdError, QueueName, TaskId};
+use dtq_core::types::{ParseTaskIdError, QueueName, ScheduleId, TaskId};
+use dtq_runtime::client::ScheduleError;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use utoipa::IntoParams;
 
 use super::Site;
+use super::access::Access;
 use super::errors::HttpError;
 
 pub(super) type SiteState = State<Arc<Site>>;
 pub(super) type HandlerResult = Result<Response, HttpError>;
+
+/// The site, and the authenticated visitor who calls it.
+pub(super) struct Caller(pub(super) Arc<Site>, pub(super) Access);
+
+impl FromRequestParts<Arc<Site>> for Caller {
+    type Rejection = ExtensionRejection;
+
+    async fn from_request_parts(parts: &mut Parts, site: &Arc<Site>) -> Result<Self, ExtensionRejection> {
+        let Extension(access) = Extension::from_request_parts(parts, site).await?;
+        Ok(Self(Arc::clone(site), access))
+    }
+}
 
 /// The parameters of a request. Unknown ones are an error, because a misspelled filter would show too much.
 pub(super) struct QueryParams<T>(pub(super) T);
@@ -49,6 +64,21 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for PathPar
     }
 }
 
+/// Lets handlers take these structs directly, instead of inside of [`PathParams`].
+macro_rules! path_extractors {
+    ($($path:ty),+) => {$(
+        impl<S: Send + Sync> FromRequestParts<S> for $path {
+            type Rejection = HttpError;
+
+            async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, HttpError> {
+                PathParams::from_request_parts(parts, state).await.map(|PathParams(path)| path)
+            }
+        }
+    )+};
+}
+
+path_extractors!(QueuePath, TaskPath, SchedulePath);
+
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Path)]
 pub(super) struct QueuePath {
@@ -63,6 +93,14 @@ pub(super) struct TaskPath {
     pub(super) id: String,
 }
 
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Path)]
+pub(super) struct SchedulePath {
+    /// The queue and the name.
+    #[param(example = "default:nightly")]
+    id: String,
+}
+
 impl QueuePath {
     pub(super) fn name(&self) -> Result<QueueName, HttpError> {
         queue_name(&self.queue).map_err(HttpError::invalid)
@@ -72,6 +110,12 @@ impl QueuePath {
 impl TaskPath {
     pub(super) fn id(&self) -> Result<TaskId, HttpError> {
         self.id.parse().map_err(|error: ParseTaskIdError| HttpError::invalid(error.to_string()))
+    }
+}
+
+impl SchedulePath {
+    pub(super) fn id(&self) -> Result<ScheduleId, ScheduleError> {
+        Ok(self.id.parse()?)
     }
 }
 

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use axum::extract::State;
+use axum::Json;
 use axum::response::IntoResponse;
-use axum::{Extension, Json};
 use dtq_core::build;
 use dtq_core::internal::times::{duration, rfc3339};
 use dtq_core::types::{Status, Timestamp};
@@ -21,7 +20,7 @@ use super::queues;
 use super::request::request_body;
 use crate::views::BulkReportView;
 use crate::web::errors::HttpError;
-use crate::web::extract::{HandlerResult, PathParams, QueuePath, SiteState};
+use crate::web::extract::{Caller, HandlerResult, QueuePath};
 use crate::web::{Access, Site};
 
 /// After this time, a request begins no further page.
@@ -89,11 +88,7 @@ struct BulkReply {
     request_body = BulkRequest,
     responses((status = 200, body = BulkReply))
 )]
-pub(super) async fn cancel(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    Body(body): Body,
-) -> HandlerResult {
+pub(super) async fn cancel(Caller(site, access): Caller, Body(body): Body) -> HandlerResult {
     on_tasks(&site, &access, Action::Cancel, body.into_request()?).await
 }
 
@@ -105,11 +100,7 @@ pub(super) async fn cancel(
     request_body = BulkRequest,
     responses((status = 200, body = BulkReply))
 )]
-pub(super) async fn run_now(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    Body(body): Body,
-) -> HandlerResult {
+pub(super) async fn run_now(Caller(site, access): Caller, Body(body): Body) -> HandlerResult {
     on_tasks(&site, &access, Action::RunNow, body.into_request()?).await
 }
 
@@ -122,11 +113,7 @@ pub(super) async fn run_now(
     request_body = BulkChangeRequest,
     responses((status = 200, body = BulkReply))
 )]
-pub(super) async fn change(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    Body(body): Body,
-) -> HandlerResult {
+pub(super) async fn change(Caller(site, access): Caller, Body(body): Body) -> HandlerResult {
     let BulkChangeRequest { filter, options, part } = body.into_request()?;
     apply(&site, &access, Action::Change(options.overrides.to_changes(&site.client)?), filter.0, None, part).await
 }
@@ -139,11 +126,7 @@ pub(super) async fn change(
     request_body = BulkRequeueRequest,
     responses((status = 200, body = BulkReply))
 )]
-pub(super) async fn requeue(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    Body(body): Body,
-) -> HandlerResult {
+pub(super) async fn requeue(Caller(site, access): Caller, Body(body): Body) -> HandlerResult {
     let BulkRequeueRequest { filter, options, part } = body.into_request()?;
     apply(&site, &access, Action::Requeue, filter.0, options.force, part).await
 }
@@ -156,11 +139,7 @@ pub(super) async fn requeue(
     request_body = BulkRequeueRequest,
     responses((status = 200, body = BulkReply))
 )]
-pub(super) async fn requeue_dead_letters(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    Body(body): Body,
-) -> HandlerResult {
+pub(super) async fn requeue_dead_letters(Caller(site, access): Caller, Body(body): Body) -> HandlerResult {
     let BulkRequeueRequest { filter, options, part } = body.into_request()?;
     apply(&site, &access, Action::Requeue, only_dead_letters(filter)?, options.force, part).await
 }
@@ -173,11 +152,7 @@ pub(super) async fn requeue_dead_letters(
     request_body = BulkRequest,
     responses((status = 200, body = BulkReply))
 )]
-pub(super) async fn discard(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    Body(body): Body,
-) -> HandlerResult {
+pub(super) async fn discard(Caller(site, access): Caller, Body(body): Body) -> HandlerResult {
     on_dead_letters(&site, &access, Action::Discard, body.into_request()?).await
 }
 
@@ -189,11 +164,7 @@ pub(super) async fn discard(
     request_body = BulkRequest,
     responses((status = 200, body = BulkReply))
 )]
-pub(super) async fn purge(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    Body(body): Body,
-) -> HandlerResult {
+pub(super) async fn purge(Caller(site, access): Caller, Body(body): Body) -> HandlerResult {
     on_dead_letters(&site, &access, Action::Purge, body.into_request()?).await
 }
 
@@ -206,12 +177,7 @@ pub(super) async fn purge(
     request_body = Option<PurgeRequest>,
     responses((status = 200, body = BulkReply))
 )]
-pub(super) async fn purge_queue(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    PathParams(path): PathParams<QueuePath>,
-    Body(body): Body,
-) -> HandlerResult {
+pub(super) async fn purge_queue(Caller(site, access): Caller, path: QueuePath, Body(body): Body) -> HandlerResult {
     let PurgeRequest { name, part } = body.into_request()?;
     let filter = build!(TaskFilter {
         queue: vec![path.name()?],

@@ -3,11 +3,10 @@
 use std::collections::HashMap;
 use std::fmt;
 
-use axum::extract::State;
+use axum::Json;
 use axum::http::header::LOCATION;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
-use axum::{Extension, Json};
 use dtq_core::internal::sorted_distinct;
 use dtq_core::types::{Delay, Timestamp};
 use dtq_runtime::admin::enqueue_by_name::NamedCall;
@@ -27,7 +26,7 @@ use crate::common::overview::read_each;
 use crate::text::times::span;
 use crate::views::EnqueuedView;
 use crate::web::errors::{HttpError, Problem};
-use crate::web::extract::{HandlerResult, SiteState};
+use crate::web::extract::{Caller, HandlerResult};
 use crate::web::submission::{Submission, submit};
 use crate::web::{Access, Role, Site};
 
@@ -114,12 +113,7 @@ enum BatchItem {
         (status = 429, description = "The queue has reached its depth limit."),
     )
 )]
-pub(super) async fn one(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    headers: HeaderMap,
-    Body(mut body): Body,
-) -> HandlerResult {
+pub(super) async fn one(Caller(site, access): Caller, headers: HeaderMap, Body(mut body): Body) -> HandlerResult {
     if let Some(header) = headers.get(IDEMPOTENCY_KEY) {
         let key = str::from_utf8(header.as_bytes())
             .map_err(|_| HttpError::invalid("Idempotency-Key: the value must be valid UTF-8"))?;
@@ -157,8 +151,7 @@ pub(super) async fn one(
     responses((status = 202, body = BatchReply, description = "The result of each task, in order."))
 )]
 pub(super) async fn batch(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
+    Caller(site, access): Caller,
     headers: HeaderMap,
     Body(body): Body<BATCH_EXTRA>,
 ) -> HandlerResult {

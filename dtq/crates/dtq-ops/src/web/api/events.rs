@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use axum::extract::State;
+use axum::Json;
 use axum::http::HeaderMap;
 use axum::response::IntoResponse;
-use axum::{Extension, Json};
 use dtq_core::store::StoreError;
 use dtq_core::types::{EventCursor, QueueName};
 use futures_util::{Stream, StreamExt, stream};
@@ -16,10 +15,10 @@ use super::lists::{limit, selected_queues};
 use crate::common::events::EventReader;
 use crate::views::EventView;
 use crate::web::errors::HttpError;
-use crate::web::extract::{HandlerResult, QueryParams, SiteState};
+use crate::web::extract::{Caller, HandlerResult, QueryParams};
 use crate::web::permits::{Permit, parse_wait};
 use crate::web::visibility::fields;
-use crate::web::{Access, Role, streams};
+use crate::web::{Role, streams};
 
 /// The pause of a stream that has sent all events. It limits the calls to the store.
 const POLL_DELAY: Duration = Duration::from_millis(100);
@@ -51,8 +50,7 @@ pub(super) struct EventParams {
     responses((status = 200, content((EventPage = "application/json"), ("text/event-stream"))))
 )]
 pub(super) async fn list(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
+    Caller(site, access): Caller,
     headers: HeaderMap,
     QueryParams(params): QueryParams<EventParams>,
 ) -> HandlerResult {

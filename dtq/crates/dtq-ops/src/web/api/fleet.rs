@@ -1,8 +1,8 @@
 //! Routes about the whole store: status, workers, task definitions, manual actions and problems.
 
+use axum::Json;
 use axum::extract::State;
 use axum::response::IntoResponse;
-use axum::{Extension, Json};
 use dtq_core::types::QueueName;
 use dtq_runtime::admin::unavailable::Unavailable;
 use dtq_runtime::registry::definition::Definition;
@@ -13,8 +13,7 @@ use super::lists::{Page, limit, selected_queues};
 use crate::common::queues::list_audit_entries;
 use crate::diagnostics::doctor::{self, CheckResult};
 use crate::views::{AuditEntryView, CommonErrorView, OverviewView, WorkerView};
-use crate::web::Access;
-use crate::web::extract::{HandlerResult, QueryParams, SiteState};
+use crate::web::extract::{Caller, HandlerResult, QueryParams, SiteState};
 use crate::web::visibility::values;
 
 /// Returns the queues, the workers and the store.
@@ -86,8 +85,7 @@ pub(super) struct AuditParams {
     responses((status = 200, body = Page<AuditEntryView>))
 )]
 pub(super) async fn audit(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
+    Caller(site, access): Caller,
     QueryParams(params): QueryParams<AuditParams>,
 ) -> HandlerResult {
     let limit = limit(params.limit)?;

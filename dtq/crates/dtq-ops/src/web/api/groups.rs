@@ -3,9 +3,9 @@
 //! The name of a group is never part of the path, because clients and proxies rewrite names such as `a/b` or `..`
 //! there.
 
+use axum::Json;
 use axum::extract::State;
 use axum::response::IntoResponse;
-use axum::{Extension, Json};
 use dtq_core::types::QueueName;
 use dtq_runtime::Client;
 use serde::Deserialize;
@@ -17,9 +17,8 @@ use super::queues::LimitFields;
 use super::request::{Reason, request_body};
 use crate::common::groups;
 use crate::views::{GroupOverrideView, GroupPauseOutcomeView};
-use crate::web::Access;
 use crate::web::errors::HttpError;
-use crate::web::extract::{HandlerResult, PathParams, QueryParams, QueuePath, SiteState};
+use crate::web::extract::{Caller, HandlerResult, QueryParams, QueuePath, SiteState};
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -44,7 +43,7 @@ pub(super) struct OverrideParams {
 )]
 pub(super) async fn overrides(
     State(site): SiteState,
-    PathParams(path): PathParams<QueuePath>,
+    path: QueuePath,
     QueryParams(params): QueryParams<OverrideParams>,
 ) -> HandlerResult {
     let name = path.name()?;
@@ -69,12 +68,7 @@ pub(super) async fn overrides(
     request_body = GroupRequest,
     responses((status = 200, body = GroupPauseOutcomeView))
 )]
-pub(super) async fn pause(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    PathParams(path): PathParams<QueuePath>,
-    Body(body): Body,
-) -> HandlerResult {
+pub(super) async fn pause(Caller(site, access): Caller, path: QueuePath, Body(body): Body) -> HandlerResult {
     set_paused(site.client_for(&access), path.name()?, body.into_request()?, true).await
 }
 
@@ -87,12 +81,7 @@ pub(super) async fn pause(
     request_body = GroupRequest,
     responses((status = 200, body = GroupPauseOutcomeView))
 )]
-pub(super) async fn resume(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    PathParams(path): PathParams<QueuePath>,
-    Body(body): Body,
-) -> HandlerResult {
+pub(super) async fn resume(Caller(site, access): Caller, path: QueuePath, Body(body): Body) -> HandlerResult {
     set_paused(site.client_for(&access), path.name()?, body.into_request()?, false).await
 }
 
@@ -114,12 +103,7 @@ async fn set_paused(client: Client, name: QueueName, request: GroupRequest, paus
     request_body(content = GroupLimitsRequest, example = json!({"group": "7", "concurrency": 20})),
     responses((status = 200, body = GroupOverrideView))
 )]
-pub(super) async fn set_limits(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    PathParams(path): PathParams<QueuePath>,
-    Body(body): Body,
-) -> HandlerResult {
+pub(super) async fn set_limits(Caller(site, access): Caller, path: QueuePath, Body(body): Body) -> HandlerResult {
     let name = path.name()?;
     let GroupLimitsRequest { group: GroupField { group }, limits, reset: ResetField { reset }, reason } =
         body.into_request()?;

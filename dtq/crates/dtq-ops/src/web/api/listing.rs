@@ -1,8 +1,7 @@
 //! Routes that list tasks and dead letters.
 
-use axum::extract::State;
+use axum::Json;
 use axum::response::IntoResponse;
-use axum::{Extension, Json};
 use dtq_core::build;
 use dtq_core::types::{TaskSummary, Timestamp};
 use dtq_runtime::admin::scan::Scan;
@@ -19,7 +18,7 @@ use crate::common::queues::find_by_key;
 use crate::common::unknown_tasks::lacks_worker;
 use crate::views::TaskView;
 use crate::web::errors::HttpError;
-use crate::web::extract::{HandlerResult, SiteState};
+use crate::web::extract::{Caller, HandlerResult};
 use crate::web::{Access, Role, Site};
 
 /// The parameters that select a page.
@@ -57,11 +56,7 @@ struct TaskList {
     ),
     responses((status = 200, body = TaskList))
 )]
-pub(super) async fn tasks(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    mut params: Fields,
-) -> HandlerResult {
+pub(super) async fn tasks(Caller(site, access): Caller, mut params: Fields) -> HandlerResult {
     if let Some(key) = params.take::<String>("idempotency_key")? {
         // Keys are built from arguments, which a reader could guess.
         access.require(&[Role::Operate])?;
@@ -84,11 +79,7 @@ pub(super) async fn tasks(
     params(FilterParams, Paging),
     responses((status = 200, body = TaskList))
 )]
-pub(super) async fn dead_letters(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    mut params: Fields,
-) -> HandlerResult {
+pub(super) async fn dead_letters(Caller(site, access): Caller, mut params: Fields) -> HandlerResult {
     let paging = Paging::from_fields(&mut params)?;
     let FilterParams(filter) = params.into_request()?;
     page(&site, &access, select(&site, &access, for_dead_letters(filter)?).await?, paging).await

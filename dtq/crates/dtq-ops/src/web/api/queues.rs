@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use axum::Json;
 use axum::extract::State;
 use axum::response::IntoResponse;
-use axum::{Extension, Json};
 use dtq_core::types::{Limit, LimitChanges, QueueName, Rate, Status, TaskId, Timestamp};
 use dtq_runtime::admin::unavailable::Unavailable;
 use serde::{Deserialize, Deserializer, Serialize, de};
@@ -18,9 +18,9 @@ use super::lists::Page;
 use super::request::{Reason, request_body};
 use crate::common::queues::list_stats;
 use crate::views::{LimitView, LimitsView, PauseOutcomeView, QueueView};
+use crate::web::Site;
 use crate::web::errors::HttpError;
-use crate::web::extract::{HandlerResult, PathParams, QueuePath, SiteState};
-use crate::web::{Access, Site};
+use crate::web::extract::{Caller, HandlerResult, QueuePath, SiteState};
 
 /// Lists queues with their counts.
 #[utoipa::path(get, path = "/queues", operation_id = "listQueues", responses((status = 200, body = Page<QueueView>)))]
@@ -55,7 +55,7 @@ struct NextTask {
     params(QueuePath),
     responses((status = 200, body = QueueDetails))
 )]
-pub(super) async fn one(State(site): SiteState, PathParams(path): PathParams<QueuePath>) -> HandlerResult {
+pub(super) async fn one(State(site): SiteState, path: QueuePath) -> HandlerResult {
     let name = path.name()?;
     must_exist(&site, &name).await?;
 
@@ -85,12 +85,7 @@ pub(super) async fn must_exist(site: &Site, name: &QueueName) -> Result<(), Http
     request_body = Option<Reason>,
     responses((status = 200, body = PauseOutcomeView))
 )]
-pub(super) async fn pause(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    PathParams(path): PathParams<QueuePath>,
-    Body(body): Body,
-) -> HandlerResult {
+pub(super) async fn pause(Caller(site, access): Caller, path: QueuePath, Body(body): Body) -> HandlerResult {
     let queue = path.name()?;
     let changed = site.client_for(&access).queue(&queue).pause(body.into_request::<Reason>()?).await?;
     Ok(Json(PauseOutcomeView { queue, paused: true, changed }).into_response())
@@ -105,12 +100,7 @@ pub(super) async fn pause(
     request_body = Option<Reason>,
     responses((status = 200, body = PauseOutcomeView))
 )]
-pub(super) async fn resume(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    PathParams(path): PathParams<QueuePath>,
-    Body(body): Body,
-) -> HandlerResult {
+pub(super) async fn resume(Caller(site, access): Caller, path: QueuePath, Body(body): Body) -> HandlerResult {
     let queue = path.name()?;
     let changed = site.client_for(&access).queue(&queue).resume(body.into_request::<Reason>()?).await?;
     Ok(Json(PauseOutcomeView { queue, paused: false, changed }).into_response())
@@ -129,12 +119,7 @@ pub(super) async fn resume(
     ),
     responses((status = 200, body = LimitsView))
 )]
-pub(super) async fn set_limits(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    PathParams(path): PathParams<QueuePath>,
-    Body(body): Body,
-) -> HandlerResult {
+pub(super) async fn set_limits(Caller(site, access): Caller, path: QueuePath, Body(body): Body) -> HandlerResult {
     let name = path.name()?;
     let LimitsRequest { depth, limits, reason } = body.into_request()?;
     let mut changes = limits.into_changes()?;

@@ -1,8 +1,8 @@
 //! Routes of schedules.
 
+use axum::Json;
 use axum::extract::State;
 use axum::response::IntoResponse;
-use axum::{Extension, Json};
 use dtq_core::internal::suggest;
 use dtq_core::internal::times::{TimeBound, duration};
 use dtq_core::schedule::{Recurrence, RecurrenceError};
@@ -21,22 +21,8 @@ use super::request::{Reason, request_body};
 use crate::common::queues::schedule_page;
 use crate::views::{BackfillView, RemovedScheduleView, ScheduleRunView, ScheduleView};
 use crate::web::errors::HttpError;
-use crate::web::extract::{HandlerResult, PathParams, SiteState, parse_param};
+use crate::web::extract::{Caller, HandlerResult, SchedulePath, SiteState, parse_param};
 use crate::web::{Access, Site};
-
-#[derive(Deserialize, IntoParams)]
-#[into_params(parameter_in = Path)]
-pub(super) struct SchedulePath {
-    /// The queue and the name.
-    #[param(example = "default:nightly")]
-    id: String,
-}
-
-impl SchedulePath {
-    fn id(&self) -> Result<ScheduleId, ScheduleError> {
-        Ok(self.id.parse()?)
-    }
-}
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -128,7 +114,7 @@ pub(super) async fn list(State(site): SiteState, params: Fields) -> HandlerResul
     params(SchedulePath),
     responses((status = 200, body = ScheduleView))
 )]
-pub(super) async fn one(State(site): SiteState, PathParams(path): PathParams<SchedulePath>) -> HandlerResult {
+pub(super) async fn one(State(site): SiteState, path: SchedulePath) -> HandlerResult {
     show(&site, path.id()?).await
 }
 
@@ -144,11 +130,7 @@ pub(super) async fn one(State(site): SiteState, PathParams(path): PathParams<Sch
     responses((status = 200, body = ScheduleView), (status = 409, description = "A schedule with this name \
         already exists."))
 )]
-pub(super) async fn add(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    Body(body): Body,
-) -> HandlerResult {
+pub(super) async fn add(Caller(site, access): Caller, Body(body): Body) -> HandlerResult {
     let AddScheduleRequest { name, change: request } = body.into_request()?;
     let schedule =
         request.schedule(&site, &name.name, request.call.parse(&site, request.options.overrides.clone())?).await?;
@@ -171,12 +153,7 @@ pub(super) async fn add(
         (status = 409, description = "The schedule is declared in code."),
     )
 )]
-pub(super) async fn change(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    PathParams(path): PathParams<SchedulePath>,
-    Body(body): Body,
-) -> HandlerResult {
+pub(super) async fn change(Caller(site, access): Caller, path: SchedulePath, Body(body): Body) -> HandlerResult {
     let id = path.id()?;
     let request: ChangeScheduleRequest = body.into_request()?;
     let mut call = request.call.parse(&site, request.options.overrides.clone())?;
@@ -200,12 +177,7 @@ pub(super) async fn change(
         (status = 409, description = "The schedule is declared in code."),
     )
 )]
-pub(super) async fn remove(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    PathParams(path): PathParams<SchedulePath>,
-    params: Fields,
-) -> HandlerResult {
+pub(super) async fn remove(Caller(site, access): Caller, path: SchedulePath, params: Fields) -> HandlerResult {
     let id = path.id()?;
     schedules_for(&site, &access, params.into_request()?).remove(&id).await?;
     Ok(Json(RemovedScheduleView::new(&id)).into_response())
@@ -220,12 +192,7 @@ pub(super) async fn remove(
     request_body = Option<Reason>,
     responses((status = 200, body = ScheduleView))
 )]
-pub(super) async fn pause(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    PathParams(path): PathParams<SchedulePath>,
-    Body(body): Body,
-) -> HandlerResult {
+pub(super) async fn pause(Caller(site, access): Caller, path: SchedulePath, Body(body): Body) -> HandlerResult {
     let id = path.id()?;
     schedules_for(&site, &access, body.into_request()?).pause(&id).await?;
     show(&site, id).await
@@ -240,12 +207,7 @@ pub(super) async fn pause(
     request_body = Option<Reason>,
     responses((status = 200, body = ScheduleView))
 )]
-pub(super) async fn resume(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    PathParams(path): PathParams<SchedulePath>,
-    Body(body): Body,
-) -> HandlerResult {
+pub(super) async fn resume(Caller(site, access): Caller, path: SchedulePath, Body(body): Body) -> HandlerResult {
     let id = path.id()?;
     schedules_for(&site, &access, body.into_request()?).resume(&id).await?;
     show(&site, id).await
@@ -260,12 +222,7 @@ pub(super) async fn resume(
     request_body = Option<Reason>,
     responses((status = 200, body = ScheduleRunView))
 )]
-pub(super) async fn run(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    PathParams(path): PathParams<SchedulePath>,
-    Body(body): Body,
-) -> HandlerResult {
+pub(super) async fn run(Caller(site, access): Caller, path: SchedulePath, Body(body): Body) -> HandlerResult {
     let id = path.id()?;
     let task = schedules_for(&site, &access, body.into_request()?).run_now(&id).await?;
     Ok(Json(ScheduleRunView::new(&id, task.id())).into_response())
@@ -280,12 +237,7 @@ pub(super) async fn run(
     request_body(content = BackfillRequest, example = json!({"from": "7d", "to": "0s"})),
     responses((status = 200, body = BackfillView))
 )]
-pub(super) async fn backfill(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    PathParams(path): PathParams<SchedulePath>,
-    Body(body): Body,
-) -> HandlerResult {
+pub(super) async fn backfill(Caller(site, access): Caller, path: SchedulePath, Body(body): Body) -> HandlerResult {
     let id = path.id()?;
     let BackfillRequest { range, reason } = body.into_request()?;
     let time = |name, text: &str| text.parse::<TimeBound>().map_err(|error| invalid(name, error));

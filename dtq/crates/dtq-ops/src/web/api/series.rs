@@ -11,7 +11,7 @@ use utoipa::IntoParams;
 use crate::common::autoscaling::desired_slots;
 use crate::common::groups::GroupBacklogs;
 use crate::views::{ScaleView, SeriesView};
-use crate::web::extract::{HandlerResult, PathParams, QueryParams, QueuePath, SiteState, parse_param};
+use crate::web::extract::{HandlerResult, QueryParams, QueuePath, SiteState, parse_param};
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -34,7 +34,7 @@ pub(super) struct SeriesParams {
 )]
 pub(super) async fn points(
     State(site): SiteState,
-    PathParams(path): PathParams<QueuePath>,
+    path: QueuePath,
     QueryParams(params): QueryParams<SeriesParams>,
 ) -> HandlerResult {
     let queue = site.client.queue(path.name()?);
@@ -54,7 +54,7 @@ pub(super) async fn points(
     params(QueuePath),
     responses((status = 200, body = ScaleView))
 )]
-pub(super) async fn scale(State(site): SiteState, PathParams(path): PathParams<QueuePath>) -> HandlerResult {
+pub(super) async fn scale(State(site): SiteState, path: QueuePath) -> HandlerResult {
     let name = path.name()?;
     let queue = site.client.queue(&name);
     let (QueueStatus { stats, next_due, .. }, limits, minutes) =

@@ -1,9 +1,9 @@
 //! Routes that act on one task: cancel, run now, change, requeue, discard, purge and signal.
 
-use axum::extract::{Request, State};
+use axum::Json;
+use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
-use axum::{Extension, Json};
 use dtq_core::store::ActionOutcome;
 use dtq_core::types::{RawJson, Status, TaskId};
 use dtq_runtime::admin::bulk::Action;
@@ -17,7 +17,7 @@ use super::request::{Reason, request_body};
 use crate::common::signals;
 use crate::views::{ActionView, CancellationView, on_failure_note};
 use crate::web::errors::HttpError;
-use crate::web::extract::{HandlerResult, PathParams, SiteState, TaskPath};
+use crate::web::extract::{Caller, HandlerResult, PathParams, TaskPath};
 use crate::web::{Access, Site};
 
 #[derive(Deserialize, ToSchema)]
@@ -47,12 +47,7 @@ struct CancelRequest {
         (status = 409, body = CancellationView, description = "Only a forced cancellation stops the task."),
     )
 )]
-pub(super) async fn cancel(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    PathParams(path): PathParams<TaskPath>,
-    Body(body): Body,
-) -> HandlerResult {
+pub(super) async fn cancel(Caller(site, access): Caller, path: TaskPath, Body(body): Body) -> HandlerResult {
     let id = path.id()?;
     let request: CancelRequest = body.into_request()?;
     let client = site.client_for(&access);
@@ -104,12 +99,7 @@ struct RequeueRequest {
         (status = 409, description = "The task cannot be requeued now, or only with force.")
     )
 )]
-pub(super) async fn requeue(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    PathParams(path): PathParams<TaskPath>,
-    Body(body): Body,
-) -> HandlerResult {
+pub(super) async fn requeue(Caller(site, access): Caller, path: TaskPath, Body(body): Body) -> HandlerResult {
     let id = path.id()?;
     let request: RequeueRequest = body.into_request()?;
     let record = site.client.get(&id).await?.ok_or_else(HttpError::task_not_found)?;
@@ -157,12 +147,7 @@ pub(super) async fn requeue(
         (status = 409, description = "The action does not apply to the task's status."),
     )
 )]
-pub(super) async fn run_now(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    PathParams(path): PathParams<TaskPath>,
-    Body(body): Body,
-) -> HandlerResult {
+pub(super) async fn run_now(Caller(site, access): Caller, path: TaskPath, Body(body): Body) -> HandlerResult {
     apply(&site, &access, Action::RunNow, &path.id()?, body.into_request()?).await
 }
 
@@ -183,12 +168,7 @@ request_body! {
         (status = 409, description = "The task is running or finished, or cannot have one of the options."),
     )
 )]
-pub(super) async fn change(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    PathParams(path): PathParams<TaskPath>,
-    Body(body): Body,
-) -> HandlerResult {
+pub(super) async fn change(Caller(site, access): Caller, path: TaskPath, Body(body): Body) -> HandlerResult {
     let id = path.id()?;
     let ChangeRequest { options, reason } = body.into_request()?;
     apply(&site, &access, Action::Change(options.overrides.to_changes(&site.client)?), &id, reason).await
@@ -206,12 +186,7 @@ pub(super) async fn change(
         (status = 409, description = "The action does not apply to the task's status."),
     )
 )]
-pub(super) async fn discard(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    PathParams(path): PathParams<TaskPath>,
-    Body(body): Body,
-) -> HandlerResult {
+pub(super) async fn discard(Caller(site, access): Caller, path: TaskPath, Body(body): Body) -> HandlerResult {
     apply(&site, &access, Action::Discard, &path.id()?, body.into_request()?).await
 }
 
@@ -227,12 +202,7 @@ pub(super) async fn discard(
         (status = 409, description = "The action does not apply to the task's status."),
     )
 )]
-pub(super) async fn purge(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    PathParams(path): PathParams<TaskPath>,
-    Body(body): Body,
-) -> HandlerResult {
+pub(super) async fn purge(Caller(site, access): Caller, path: TaskPath, Body(body): Body) -> HandlerResult {
     apply(&site, &access, Action::Purge, &path.id()?, body.into_request()?).await
 }
 
@@ -248,12 +218,7 @@ pub(super) async fn purge(
         (status = 409, description = "The task has finished, or has no unreadable signals."),
     )
 )]
-pub(super) async fn drop_signals(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    PathParams(path): PathParams<TaskPath>,
-    Body(body): Body,
-) -> HandlerResult {
+pub(super) async fn drop_signals(Caller(site, access): Caller, path: TaskPath, Body(body): Body) -> HandlerResult {
     apply(&site, &access, Action::DropSignals, &path.id()?, body.into_request()?).await
 }
 
@@ -307,9 +272,8 @@ struct SentSignal {
     )
 )]
 pub(super) async fn signal(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    PathParams(path): PathParams<TaskPath>,
+    Caller(site, access): Caller,
+    path: TaskPath,
     PathParams(signal): PathParams<SignalPath>,
     request: Request,
 ) -> HandlerResult {

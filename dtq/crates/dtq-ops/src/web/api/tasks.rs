@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use axum::extract::State;
+use axum::Json;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
-use axum::{Extension, Json};
 use dtq_core::store::PRUNED_RESULT;
 use dtq_core::types::{RawJson, Record, Status, TaskId};
 use serde::{Deserialize, Serialize};
@@ -15,7 +14,7 @@ use utoipa::{IntoParams, ToSchema};
 use super::fields::parse_field;
 use crate::views::{HistoryView, RecordView};
 use crate::web::errors::HttpError;
-use crate::web::extract::{HandlerResult, PathParams, QueryParams, SiteState, TaskPath};
+use crate::web::extract::{Caller, HandlerResult, QueryParams, TaskPath};
 use crate::web::permits::parse_wait;
 use crate::web::visibility::values;
 use crate::web::{Access, Role, Site, streams};
@@ -77,9 +76,8 @@ async fn find(site: &Site, access: &Access, id: &TaskId, wait: Duration) -> Resu
     responses((status = 200, body = RecordView))
 )]
 pub(super) async fn one(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    PathParams(path): PathParams<TaskPath>,
+    Caller(site, access): Caller,
+    path: TaskPath,
     QueryParams(params): QueryParams<RecordParams>,
 ) -> HandlerResult {
     let before = parse_field("history_before", params.history_before.as_deref(), str::parse)?;
@@ -110,10 +108,9 @@ pub(super) async fn one(
     )
 )]
 pub(super) async fn watch(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
+    Caller(site, access): Caller,
     headers: HeaderMap,
-    PathParams(path): PathParams<TaskPath>,
+    path: TaskPath,
     QueryParams(params): QueryParams<WatchParams>,
 ) -> HandlerResult {
     streams::watch(&site, &access, &path.id()?, streams::resume_at(&headers, params.after)).await
@@ -132,9 +129,8 @@ pub(super) async fn watch(
     )
 )]
 pub(super) async fn result(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    PathParams(path): PathParams<TaskPath>,
+    Caller(site, access): Caller,
+    path: TaskPath,
     QueryParams(params): QueryParams<WaitParams>,
 ) -> HandlerResult {
     let id = path.id()?;
