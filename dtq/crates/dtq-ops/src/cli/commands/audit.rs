@@ -4,7 +4,7 @@ use clap::Args;
 use dtq_core::types::QueueName;
 
 use crate::cli::error::CliResult;
-use crate::cli::output::{Table, instant, name_column, number_column, text_column};
+use crate::cli::output::{Table, instant, name_cell, number_cell, text_cell};
 use crate::cli::session::Session;
 use crate::common::queues::list_audit_entries;
 use crate::views;
@@ -34,26 +34,17 @@ impl Audit {
             return entries.iter().try_for_each(|entry| session.out.json(&views::AuditEntryView::new(entry)));
         }
         let now = session.now().await?;
-        let headings = [
-            name_column("when"),
-            name_column("queue"),
-            name_column("action"),
-            number_column("tasks"),
-            name_column("by"),
-            name_column("target"),
-            text_column("reason"),
-        ];
-        let mut table = Table::new(&headings);
+        let mut table = Table::default();
         for entry in &entries {
             table.row([
-                instant(entry.at, now).into(),
-                (&entry.queue).into(),
-                entry.action.into(),
+                name_cell("when", instant(entry.at, now)),
+                name_cell("queue", &entry.queue),
+                name_cell("action", entry.action),
                 // A pause or a limit changes no tasks.
-                if entry.tasks > 0 { entry.tasks.to_string() } else { String::new() }.into(),
-                (&entry.actor.name).into(),
-                (&entry.target).into(),
-                (&entry.actor.reason).into(),
+                number_cell("tasks", if entry.tasks > 0 { entry.tasks.to_string() } else { String::new() }),
+                name_cell("by", &entry.actor.name),
+                name_cell("target", &entry.target),
+                text_cell("reason", &entry.actor.reason),
             ]);
         }
         session.out.table(&table, "the audit log is empty")

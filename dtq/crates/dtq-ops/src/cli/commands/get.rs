@@ -12,9 +12,7 @@ use dtq_runtime::workflow::{HistoryEvent, HistoryEventState};
 use tokio::time::Instant;
 
 use crate::cli::error::{CliError, CliResult, exit};
-use crate::cli::output::{
-    Cell, Output, Style, Table, ago, instant, name_column, note, number_column, span, text_column,
-};
+use crate::cli::output::{Cell, Output, Style, Table, ago, instant, name_cell, note, number_cell, span, text_cell};
 use crate::cli::session::Session;
 use crate::common::attempts::has_started;
 use crate::common::groups::describe_wait;
@@ -302,17 +300,7 @@ fn show_history(
         return Ok(());
     }
 
-    let mut table = Table::new(&[
-        number_column("event"),
-        name_column("kind"),
-        name_column("name"),
-        name_column("state"),
-        name_column("started"),
-        number_column("duration"),
-        name_column("id"),
-        text_column("arguments"),
-        text_column("result or error"),
-    ]);
+    let mut table = Table::default();
     for (number, event) in (1_usize..).zip(events).skip(earlier) {
         let end = event.ended_at.or(record.finished_at).unwrap_or(now);
         let style = match event.state {
@@ -324,22 +312,17 @@ fn show_history(
             HistoryEventState::Pending => Default::default(),
             _ => (absolute(event.started_at), span(pauses.active_time(event.started_at, end))),
         };
+        let id = event.task.as_ref().map(ToString::to_string).or(event.is_inline.then(|| "inline".into()));
         table.row([
-            number.into(),
-            event.kind.as_str().into(),
-            (&event.name).into(),
-            Cell::styled(event.state_name(), style),
-            started.into(),
-            duration.into(),
-            event
-                .task
-                .as_ref()
-                .map(ToString::to_string)
-                .or(event.is_inline.then(|| "inline".into()))
-                .unwrap_or_default()
-                .into(),
-            event.arguments.clone().unwrap_or_default().into(),
-            outcome(event, now).into(),
+            number_cell("event", number),
+            name_cell("kind", event.kind.as_str()),
+            name_cell("name", &event.name),
+            name_cell("state", Cell::styled(event.state_name(), style)),
+            name_cell("started", started),
+            number_cell("duration", duration),
+            name_cell("id", Cell::optional(id)),
+            text_cell("arguments", Cell::optional(event.arguments.as_ref())),
+            text_cell("result or error", outcome(event, now)),
         ]);
     }
     out.write("\n")?;

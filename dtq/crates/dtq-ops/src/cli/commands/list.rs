@@ -8,7 +8,7 @@ use dtq_runtime::admin::scan::Scan;
 use super::get::{attempts_of_max, is_attempt_started, style};
 use crate::cli::error::{CliError, CliResult};
 use crate::cli::filter::FilterArgs;
-use crate::cli::output::{Cell, Table, ago, name_column, note, relative, text_column};
+use crate::cli::output::{Cell, Table, ago, name_cell, note, relative, text_cell};
 use crate::cli::progress::with_progress;
 use crate::cli::session::Session;
 use crate::common::keys::own_key;
@@ -79,35 +79,23 @@ impl List {
 }
 
 fn table(tasks: &[TaskSummary], now: Timestamp, lacks_worker: impl Fn(&TaskSummary) -> bool) -> Table {
-    let headings = [
-        name_column("id"),
-        name_column("task"),
-        text_column("key"),
-        text_column("group"),
-        name_column("status"),
-        name_column("attempts"),
-        name_column("enqueued"),
-        name_column("finished"),
-        name_column("next"),
-        text_column("error"),
-    ];
-    let mut table = Table::new(&headings);
+    let mut table = Table::default();
     for task in tasks {
         let next = if lacks_worker(task) { "no live worker can run it".to_owned() } else { describe_next(task, now) };
         // Errors of earlier attempts are not shown for a task that succeeded, or a workflow that has recovered.
         let has_recovered = matches!(task.status, Status::Succeeded | Status::Waiting);
         let failure = if has_recovered { None } else { task.last_failure.as_ref() };
         table.row([
-            (&task.id).into(),
-            (&task.task).into(),
-            task.key().and_then(own_key).unwrap_or_default().into(),
-            task.group.as_deref().map(group_name).unwrap_or_default().into(),
-            Cell::styled(task.status, style(task.status)),
-            attempts(task).into(),
-            ago(task.enqueued_at, now).into(),
-            task.finished_at.map(|finished| ago(finished, now)).unwrap_or_default().into(),
-            next.into(),
-            failure.map(ToString::to_string).unwrap_or_default().into(),
+            name_cell("id", &task.id),
+            name_cell("task", &task.task),
+            text_cell("key", task.key().and_then(own_key).unwrap_or_default()),
+            text_cell("group", task.group.as_deref().map(group_name).unwrap_or_default()),
+            name_cell("status", Cell::styled(task.status, style(task.status))),
+            name_cell("attempts", attempts(task)),
+            name_cell("enqueued", ago(task.enqueued_at, now)),
+            name_cell("finished", task.finished_at.map(|finished| ago(finished, now)).unwrap_or_default()),
+            name_cell("next", next),
+            text_cell("error", failure.map(ToString::to_string).unwrap_or_default()),
         ]);
     }
     for heading in ["key", "group", "finished", "next"] {

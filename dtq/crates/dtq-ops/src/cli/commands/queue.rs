@@ -10,7 +10,7 @@ use dtq_core::types::{Actor, PauseInfo, QueueLimits, QueueName, QueueStats, Task
 
 use super::PauseAction;
 use crate::cli::error::CliResult;
-use crate::cli::output::{Cell, Style, Table, escape, instant, name_column, number_column, span};
+use crate::cli::output::{Cell, Style, Table, escape, instant, name_cell, number_cell, span};
 use crate::cli::session::Session;
 use crate::common::queues::list_stats;
 use crate::text::phrases::count_are;
@@ -147,35 +147,25 @@ pub(super) fn dead_letters(stats: &QueueStats) -> Cell {
 
 /// Formats queues as a table.
 fn table(counts: &[(QueueName, QueueStats)]) -> Table {
-    let mut table = Table::new(&[
-        name_column("queue"),
-        number_column("queued"),
-        number_column("running"),
-        number_column("delayed"),
-        number_column("retrying"),
-        number_column("waiting"),
-        number_column("succeeded"),
-        number_column("cancelled"),
-        number_column("expired"),
-        number_column("retries"),
-        number_column("failed permanently"),
-        number_column("dead letters"),
-    ]);
+    let mut table = Table::default();
     for (queue, stats) in counts {
         let failed = stats.failed.saturating_add(stats.dead_lettered);
         table.row([
-            queue.into(),
-            stats.queued.into(),
-            stats.running.into(),
-            stats.delayed.into(),
-            stats.retrying.into(),
-            stats.waiting.into(),
-            stats.succeeded.into(),
-            stats.cancelled.into(),
-            stats.expired.into(),
-            stats.retries.into(),
-            Cell::styled(failed, if failed > 0 { Style::Error } else { Style::Plain }),
-            dead_letters(stats),
+            name_cell("queue", queue),
+            number_cell("queued", stats.queued),
+            number_cell("running", stats.running),
+            number_cell("delayed", stats.delayed),
+            number_cell("retrying", stats.retrying),
+            number_cell("waiting", stats.waiting),
+            number_cell("succeeded", stats.succeeded),
+            number_cell("cancelled", stats.cancelled),
+            number_cell("expired", stats.expired),
+            number_cell("retries", stats.retries),
+            number_cell(
+                "failed permanently",
+                Cell::styled(failed, if failed > 0 { Style::Error } else { Style::Plain }),
+            ),
+            number_cell("dead letters", dead_letters(stats)),
         ]);
     }
     table

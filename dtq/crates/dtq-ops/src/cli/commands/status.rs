@@ -10,7 +10,7 @@ use dtq_runtime::environment::signals::Signals;
 
 use super::{queue, workers};
 use crate::cli::error::{CliError, CliResult};
-use crate::cli::output::{Table, ago, name_column, number_column, span, text_column};
+use crate::cli::output::{Table, ago, name_cell, number_cell, span, text_cell};
 use crate::cli::session::Session;
 use crate::common::overview::{CheckDepth, Overview, QueueState};
 use crate::text::phrases::count_are;
@@ -141,26 +141,17 @@ fn print_workers(session: &mut Session, overview: &Overview) -> CliResult {
 }
 
 fn queue_table(queues: &[QueueState]) -> Table {
-    let mut table = Table::new(&[
-        name_column("queue"),
-        number_column("queued"),
-        number_column("oldest"),
-        number_column("running"),
-        number_column("delayed"),
-        number_column("retrying"),
-        number_column("waiting"),
-        number_column("dead letters"),
-    ]);
+    let mut table = Table::default();
     for QueueState { name, stats, oldest, .. } in queues {
         table.row([
-            name.into(),
-            stats.queued.into(),
-            oldest.map(span).unwrap_or_default().into(),
-            stats.running.into(),
-            stats.delayed.into(),
-            stats.retrying.into(),
-            stats.waiting.into(),
-            queue::dead_letters(stats),
+            name_cell("queue", name),
+            number_cell("queued", stats.queued),
+            number_cell("oldest", oldest.map(span).unwrap_or_default()),
+            number_cell("running", stats.running),
+            number_cell("delayed", stats.delayed),
+            number_cell("retrying", stats.retrying),
+            number_cell("waiting", stats.waiting),
+            number_cell("dead letters", queue::dead_letters(stats)),
         ]);
     }
     table
@@ -172,15 +163,14 @@ fn sum(workers: &[WorkerInfo], number: impl Fn(&WorkerInfo) -> u32) -> u64 {
 
 /// Formats workers as a short table.
 fn table(workers: &[WorkerInfo], now: Timestamp) -> Table {
-    let mut table =
-        Table::new(&[name_column("worker"), name_column("running"), name_column("heartbeat"), text_column("queues")]);
+    let mut table = Table::default();
     for worker in workers {
         let queues: Vec<_> = worker.queues.iter().map(QueueName::as_str).collect();
         table.row([
-            (&worker.id).into(),
-            workers::slots(worker).into(),
-            ago(worker.last_heartbeat_at, now).into(),
-            queues.join(", ").into(),
+            name_cell("worker", &worker.id),
+            name_cell("running", workers::slots(worker)),
+            name_cell("heartbeat", ago(worker.last_heartbeat_at, now)),
+            text_cell("queues", queues.join(", ")),
         ]);
     }
     table

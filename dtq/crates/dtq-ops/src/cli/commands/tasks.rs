@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use super::check;
 use crate::cli::error::CliResult;
-use crate::cli::output::{Output, Table, name_column, number_column, text_column};
+use crate::cli::output::{Output, Table, name_cell, number_cell, text_cell};
 use crate::cli::session::Session;
 use crate::text::phrases::{count, declared_limits, duration};
 
@@ -56,25 +56,16 @@ impl Tasks {
                 })
             });
         }
-        let headings = [
-            name_column("task"),
-            name_column("queue"),
-            number_column("priority"),
-            name_column("attempts"),
-            name_column("backoff"),
-            name_column("arguments"),
-            text_column("options"),
-        ];
-        let mut table = Table::new(&headings);
+        let mut table = Table::default();
         for def in registry.iter().map(|task| &task.def) {
             table.row([
-                def.name.into(),
-                def.queue.into(),
-                def.priority.into(),
-                attempts(def).into(),
-                definition::backoff(def).unwrap_or_default().into(),
-                def.arguments.join(", ").into(),
-                details(def).into(),
+                name_cell("task", def.name),
+                name_cell("queue", def.queue),
+                number_cell("priority", def.priority),
+                name_cell("attempts", attempts(def)),
+                name_cell("backoff", definition::backoff(def).unwrap_or_default()),
+                name_cell("arguments", def.arguments.join(", ")),
+                text_cell("options", details(def)),
             ]);
         }
         out.table(&table, "no tasks are registered")?;
@@ -96,13 +87,17 @@ fn list_configured(ConfiguredOptions { tasks, queues }: &ConfiguredOptions, out:
     if tasks.is_empty() && queues.is_empty() {
         return Ok(());
     }
-    let headings = [name_column("configured"), name_column("option"), name_column("value"), text_column("source")];
-    let mut table = Table::new(&headings);
+    let mut table = Table::default();
     let of_tasks = tasks.iter().map(|(name, options)| (format!("task {name}"), options));
     let of_queues = queues.iter().map(|(name, options)| (format!("queue {name}"), options));
     for (owner, options) in of_tasks.chain(of_queues) {
         for ConfiguredOption { option, value, source } in options {
-            table.row([(&owner).into(), (*option).into(), value.into(), source.into()]);
+            table.row([
+                name_cell("configured", &owner),
+                name_cell("option", option),
+                name_cell("value", value),
+                text_cell("source", source),
+            ]);
         }
     }
     out.line("")?;

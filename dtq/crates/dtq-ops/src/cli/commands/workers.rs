@@ -4,7 +4,7 @@ use clap::Args;
 use dtq_core::types::{QueueName, Timestamp, WorkerInfo};
 
 use crate::cli::error::CliResult;
-use crate::cli::output::{Table, ago, instant, name_column, text_column};
+use crate::cli::output::{Table, ago, instant, name_cell, text_cell};
 use crate::cli::session::Session;
 use crate::views;
 
@@ -29,23 +29,15 @@ impl Workers {
 
 /// Formats workers as a table.
 pub(super) fn table(workers: &[WorkerInfo], now: Timestamp) -> Table {
-    let headings = [
-        name_column("worker"),
-        name_column("running"),
-        name_column("started"),
-        name_column("heartbeat"),
-        text_column("queues"),
-        text_column("tasks"),
-    ];
-    let mut table = Table::new(&headings);
+    let mut table = Table::default();
     for worker in workers {
         table.row([
-            (&worker.id).into(),
-            slots(worker).into(),
-            instant(worker.started_at, now).into(),
-            ago(worker.last_heartbeat_at, now).into(),
-            worker.queues.iter().map(QueueName::as_str).collect::<Vec<_>>().join(", ").into(),
-            worker.tasks.join(", ").into(),
+            name_cell("worker", &worker.id),
+            name_cell("running", slots(worker)),
+            name_cell("started", instant(worker.started_at, now)),
+            name_cell("heartbeat", ago(worker.last_heartbeat_at, now)),
+            text_cell("queues", worker.queues.iter().map(QueueName::as_str).collect::<Vec<_>>().join(", ")),
+            text_cell("tasks", worker.tasks.join(", ")),
         ]);
     }
     table

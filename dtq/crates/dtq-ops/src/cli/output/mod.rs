@@ -7,7 +7,7 @@ use std::io::{ErrorKind, IsTerminal, Write};
 
 pub(super) use escape::{escape, escape_json};
 use serde::Serialize;
-pub(super) use table::{Cell, Style, Table, name_column, number_column, text_column};
+pub(super) use table::{Cell, Style, Table, name_cell, number_cell, text_cell};
 
 use super::error::{CliError, CliResult};
 pub(super) use crate::text::times::{ago, instant, relative, span};

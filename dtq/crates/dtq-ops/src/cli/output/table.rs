@@ -56,6 +56,11 @@ impl Cell {
         Self { text: text.to_string(), style }
     }
 
+    /// Creates a cell that is empty if there is no text.
+    pub(in crate::cli) fn optional(text: Option<impl ToString>) -> Self {
+        text.map_or_else(|| "".into(), Self::from)
+    }
+
     fn escaped(&self, max_chars: usize) -> comfy_table::Cell {
         let mut text = escape(&self.text).into_owned();
         if let Some((end, _)) = text.char_indices().nth(max_chars) {
@@ -86,40 +91,38 @@ enum Kind {
 }
 
 /// The heading and the kind of a column.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::cli) struct Column(&'static str, Kind);
 
-/// Returns a column of names or ids.
-pub(in crate::cli) const fn name_column(heading: &'static str) -> Column {
-    Column(heading, Kind::Name)
+/// Returns a cell in a column of names or ids.
+pub(in crate::cli) fn name_cell(heading: &'static str, cell: impl Into<Cell>) -> (Column, Cell) {
+    (Column(heading, Kind::Name), cell.into())
 }
 
-/// Returns a column of numbers.
-pub(in crate::cli) const fn number_column(heading: &'static str) -> Column {
-    Column(heading, Kind::Number)
+/// Returns a cell in a column of numbers.
+pub(in crate::cli) fn number_cell(heading: &'static str, cell: impl Into<Cell>) -> (Column, Cell) {
+    (Column(heading, Kind::Number), cell.into())
 }
 
-/// Returns a column of text that may be truncated.
-pub(in crate::cli) const fn text_column(heading: &'static str) -> Column {
-    Column(heading, Kind::Text)
+/// Returns a cell in a column of text that may be truncated.
+pub(in crate::cli) fn text_cell(heading: &'static str, cell: impl Into<Cell>) -> (Column, Cell) {
+    (Column(heading, Kind::Text), cell.into())
 }
 
 /// Rows with headings.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(in crate::cli) struct Table {
     columns: Vec<Column>,
     rows: Vec<Vec<Cell>>,
 }
 
 impl Table {
-    pub(in crate::cli) fn new(columns: &[Column]) -> Self {
-        Self { columns: columns.to_vec(), rows: Vec::new() }
-    }
-
-    /// Adds a row with one cell for each column.
-    pub(in crate::cli) fn row<const N: usize>(&mut self, cells: [Cell; N]) {
-        debug_assert_eq!(N, self.columns.len());
-        self.rows.push(cells.into());
+    /// Adds a row. All rows must have the same columns.
+    pub(in crate::cli) fn row<const N: usize>(&mut self, cells: [(Column, Cell); N]) {
+        let (columns, cells) = cells.into_iter().unzip();
+        debug_assert!(self.is_empty() || self.columns == columns);
+        self.columns = columns;
+        self.rows.push(cells);
     }
 
     /// Removes the column with this heading if all its cells are empty.
@@ -208,9 +211,17 @@ mod tests {
     use super::*;
 
     fn table() -> Table {
-        let mut table = Table::new(&[name_column("queue"), number_column("ready"), text_column("error")]);
-        table.row(["high".into(), 7.into(), "it failed\nqueue 9 fine \u{1b}[2J".into()]);
-        table.row(["default".into(), 1200.into(), Cell::styled("日本語 is wide", Style::Error)]);
+        let mut table = Table::default();
+        table.row([
+            name_cell("queue", "high"),
+            number_cell("ready", 7),
+            text_cell("error", "it failed\nqueue 9 fine \u{1b}[2J"),
+        ]);
+        table.row([
+            name_cell("queue", "default"),
+            number_cell("ready", 1200),
+            text_cell("error", Cell::styled("日本語 is wide", Style::Error)),
+        ]);
         table
     }
 
@@ -238,16 +249,16 @@ mod tests {
 
     #[test]
     fn colours_take_no_space() {
-        let mut table = Table::new(&[name_column("status"), name_column("id")]);
-        table.row([Cell::styled("failed", Style::Error), "a".into()]);
+        let mut table = Table::default();
+        table.row([name_cell("status", Cell::styled("failed", Style::Error)), name_cell("id", "a")]);
         assert_eq!(table.render(None, true), "status  id\n\x1b[38;5;1mfailed\x1b[39m  a\n");
     }
 
     #[test]
     fn a_huge_cell_is_truncated_in_a_table_and_whole_in_key_values() {
         let huge = "語".repeat(100_000);
-        let mut table = Table::new(&[name_column("id"), text_column("reason")]);
-        table.row(["a".into(), (&huge).into()]);
+        let mut table = Table::default();
+        table.row([name_cell("id", "a"), text_cell("reason", &huge)]);
         for width in [None, Some(0), Some(80)] {
             let text = table.render(width, false);
             assert!(text.lines().count() == 2 && text.ends_with("語…\n"), "{width:?}");

@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use super::overrides;
 use crate::cli::error::CliResult;
-use crate::cli::output::{Cell, Style, Table, escape, name_column, note, number_column, span};
+use crate::cli::output::{Cell, Style, Table, escape, name_cell, note, number_cell, span};
 use crate::cli::session::Session;
 use crate::common::groups::{self, starts_per_second};
 use crate::text::phrases::{count, count_are, declared_limits, group_limits, group_name, own_limits};
@@ -246,27 +246,21 @@ fn or_no_limit(bound: Option<impl ToString>) -> String {
 
 /// Prints the effective and the declared limits of one group, for each task that has groups.
 fn show_tasks_of_group(session: &mut Session, own: &GroupOverride, limits: &QueueLimits, now: Timestamp) -> CliResult {
-    let mut table = Table::new(&[
-        name_column("task"),
-        number_column("concurrency"),
-        number_column("declared"),
-        number_column("rate"),
-        number_column("declared"),
-        name_column("cooldown"),
-    ]);
+    let mut table = Table::default();
     let mut notes = Vec::new();
     for task in tasks_with_groups(limits) {
         let declared = limits.of_groups(&task.task);
         let effective = limits.in_group(&task.task, own);
         let listed = task.busiest_groups.iter().find(|listed| listed.group == own.group);
         let cooldown_until = listed.and_then(|listed| listed.rate_limited_until).max(task.rate_limited_until);
+        let cooldown = cooldown_until.filter(|until| *until > now).map(|until| span(until.since(now)));
         table.row([
-            (&task.task).into(),
-            or_no_limit(effective.concurrency).into(),
-            or_no_limit(declared.concurrency).into(),
-            or_no_limit(effective.rate).into(),
-            or_no_limit(declared.rate).into(),
-            cooldown_until.filter(|until| *until > now).map(|until| span(until.since(now))).unwrap_or_default().into(),
+            name_cell("task", &task.task),
+            number_cell("concurrency", or_no_limit(effective.concurrency)),
+            number_cell("declared", or_no_limit(declared.concurrency)),
+            number_cell("rate", or_no_limit(effective.rate)),
+            number_cell("declared", or_no_limit(declared.rate)),
+            name_cell("cooldown", Cell::optional(cooldown)),
         ]);
         notes.extend(lower_limits(limits, task, effective));
     }
@@ -301,27 +295,21 @@ fn show_task_limits(session: &mut Session, queue: &QueueName, limits: &QueueLimi
     if limits.tasks.is_empty() {
         return Ok(());
     }
-    let headings = [
-        name_column("task"),
-        number_column("running"),
-        number_column("limit"),
-        number_column("declared"),
-        number_column("override"),
-        number_column("rate"),
-        number_column("throttled"),
-    ];
-    let mut table = Table::new(&headings);
+    let mut table = Table::default();
     for task in &limits.tasks {
         table.row([
-            (&task.task).into(),
+            name_cell("task", &task.task),
             // The store counts the running tasks of a name only for its own concurrency limit.
-            if task.concurrency().bound().is_some() { task.running.into() } else { "".into() },
-            task.concurrency().into(),
-            task.declared_concurrency.map(|bound| bound.to_string()).unwrap_or_default().into(),
-            task.concurrency_override.map(|bound| bound.to_string()).unwrap_or_default().into(),
-            task.rate().bound().map(|rate| rate.to_string()).unwrap_or_default().into(),
+            number_cell("running", Cell::optional(task.concurrency().bound().and(Some(task.running)))),
+            number_cell("limit", task.concurrency()),
+            number_cell("declared", Cell::optional(task.declared_concurrency)),
+            number_cell("override", Cell::optional(task.concurrency_override)),
+            number_cell("rate", Cell::optional(task.rate().bound())),
             // Tasks with a group are listed below.
-            if task.groups.is_some() && task.throttled == 0 { "".into() } else { task.throttled.into() },
+            number_cell(
+                "throttled",
+                Cell::optional((task.groups.is_none() || task.throttled > 0).then_some(task.throttled)),
+            ),
         ]);
     }
     session.out.write("\n")?;
@@ -340,21 +328,14 @@ fn show_held_groups(session: &mut Session, limits: &QueueLimits, now: Timestamp)
     if limits.held_groups.is_empty() {
         return Ok(());
     }
-    let headings = [
-        name_column("task"),
-        name_column("group"),
-        name_column("dead letter"),
-        name_column("held for"),
-        number_column("waiting"),
-    ];
-    let mut table = Table::new(&headings);
+    let mut table = Table::default();
     for HeldGroup { task, group, dead_letter, since, waiting, .. } in &limits.held_groups {
         table.row([
-            task.into(),
-            group_name(group).into(),
-            dead_letter.into(),
-            span(now.since(*since)).into(),
-            (*waiting).into(),
+            name_cell("task", task),
+            name_cell("group", group_name(group)),
+            name_cell("dead letter", dead_letter),
+            name_cell("held for", span(now.since(*since))),
+            number_cell("waiting", waiting),
         ]);
     }
     session.out.write(&format!("\n{} held by dead letters\n", count_are(limits.held_group_count, "ordered group")))?;
@@ -363,10 +344,14 @@ fn show_held_groups(session: &mut Session, limits: &QueueLimits, now: Timestamp)
 
 /// Prints the groups of a task with the most queued tasks.
 fn show_groups(session: &mut Session, task: &TaskLimit, now: Timestamp) -> CliResult {
-    let mut table = Table::new(&[name_column("group"), number_column("queued"), name_column("cooldown")]);
+    let mut table = Table::default();
     for QueuedGroup { group, queued, rate_limited_until: cooldown_until, .. } in &task.busiest_groups {
         let cooldown = cooldown_until.map(|until| span(until.since(now))).unwrap_or_default();
-        table.row([group_name(group).into(), (*queued).into(), cooldown.into()]);
+        table.row([
+            name_cell("group", group_name(group)),
+            number_cell("queued", queued),
+            name_cell("cooldown", cooldown),
+        ]);
     }
     let groups = count(task.queued_groups, "group");
     session.out.write(&format!("\n{} has {groups} with queued tasks\n", escape(&task.task)))?;

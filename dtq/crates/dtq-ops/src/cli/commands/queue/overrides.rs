@@ -6,7 +6,7 @@ use clap::Args;
 use dtq_core::types::{GroupOverride, QueueLimits, QueueName, Timestamp};
 
 use crate::cli::error::CliResult;
-use crate::cli::output::{Table, name_column, note, number_column, text_column};
+use crate::cli::output::{Cell, Table, name_cell, note, number_cell, text_cell};
 use crate::cli::session::Session;
 use crate::common::groups::{self, queued_in};
 use crate::text::phrases::{count_are, group_name, own_limits};
@@ -71,14 +71,13 @@ pub(super) async fn show_first(
 }
 
 fn table(page: &[GroupOverride], limits: &QueueLimits, now: Timestamp) -> Table {
-    let mut table =
-        Table::new(&[name_column("group"), number_column("queued"), name_column("limits"), text_column("paused")]);
+    let mut table = Table::default();
     for own in page {
         table.row([
-            group_name(&own.group).into(),
-            queued_in(limits, &own.group).map(|queued| queued.to_string()).unwrap_or_default().into(),
-            own_limits(own).unwrap_or_else(|| "as declared".into()).into(),
-            own.paused.as_ref().map(|pause| super::since(pause, now)).unwrap_or_default().into(),
+            name_cell("group", group_name(&own.group)),
+            number_cell("queued", Cell::optional(queued_in(limits, &own.group))),
+            name_cell("limits", own_limits(own).unwrap_or_else(|| "as declared".into())),
+            text_cell("paused", own.paused.as_ref().map(|pause| super::since(pause, now)).unwrap_or_default()),
         ]);
     }
     table.hide_if_empty("paused");

@@ -5,7 +5,7 @@ use dtq_core::types::{QueueName, Timestamp};
 use dtq_runtime::client::ScheduleInfo;
 
 use crate::cli::error::CliResult;
-use crate::cli::output::{Cell, Style, Table, ago, instant, name_column, number_column, text_column};
+use crate::cli::output::{Cell, Style, Table, ago, instant, name_cell, number_cell, text_cell};
 use crate::cli::session::Session;
 use crate::common::queues::list_schedules;
 use crate::views;
@@ -35,17 +35,7 @@ impl List {
 }
 
 fn table(schedules: &[ScheduleInfo], now: Timestamp) -> Table {
-    let headings = [
-        name_column("schedule"),
-        name_column("task"),
-        name_column("next"),
-        name_column("last"),
-        number_column("tasks"),
-        number_column("skipped"),
-        name_column("origin"),
-        text_column("runs"),
-    ];
-    let mut table = Table::new(&headings);
+    let mut table = Table::default();
     for info in schedules {
         let schedule = &info.schedule;
         let spec = &info.schedule.spec;
@@ -59,14 +49,14 @@ fn table(schedules: &[ScheduleInfo], now: Timestamp) -> Table {
             "never".into()
         };
         table.row([
-            (&spec.id).into(),
-            (&spec.task).into(),
-            next,
-            schedule.last_run_at.map(|last| ago(last, now)).unwrap_or_default().into(),
-            schedule.enqueued.into(),
-            schedule.skipped.into(),
-            schedule.origin.as_str().into(),
-            (&info.description).into(),
+            name_cell("schedule", &spec.id),
+            name_cell("task", &spec.task),
+            name_cell("next", next),
+            name_cell("last", schedule.last_run_at.map(|last| ago(last, now)).unwrap_or_default()),
+            number_cell("tasks", schedule.enqueued),
+            number_cell("skipped", schedule.skipped),
+            name_cell("origin", schedule.origin.as_str()),
+            text_cell("runs", &info.description),
         ]);
     }
     table
