@@ -213,7 +213,7 @@ impl Requeue {
     fn function(&self, name: &str) -> Option<Registration> {
         match &self.registry {
             Some(registry) => registry.get(name).copied(),
-            None => linked::tasks().find(|function| function.def.has_name(name)),
+            None => linked::tasks().copied().find(|function| function.def.has_name(name)),
         }
     }
 

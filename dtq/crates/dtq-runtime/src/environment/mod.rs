@@ -3,6 +3,7 @@
 #[cfg(feature = "cli")]
 pub mod config_file;
 pub mod connect;
+pub(crate) mod linked;
 pub mod signals;
 pub(crate) mod traces;
 pub(crate) mod worker_config;

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use dtq_core::types::{Delivery, Failure, Metadata};
 use tracing::Span;
 
+use super::linked::collect;
+
 /// The trace id, the span id and the trace flags of a span.
 type SpanIds = ([u8; 16], [u8; 8], u8);
 
@@ -26,19 +28,9 @@ pub struct Telemetry {
     pub add_link: fn(&Span, SpanIds),
 }
 
-#[cfg(not(feature = "linkme"))]
-inventory::collect!(Telemetry);
-
-/// The glue from each call of `opentelemetry!` in the program.
-#[cfg(feature = "linkme")]
-#[linkme::distributed_slice]
-pub static TELEMETRIES: [Telemetry];
-
-fn telemetry() -> Option<&'static Telemetry> {
-    #[cfg(not(feature = "linkme"))]
-    return inventory::iter::<Telemetry>().next();
-    #[cfg(feature = "linkme")]
-    TELEMETRIES.first()
+collect! {
+    /// The glue from each call of `opentelemetry!` in the program.
+    TELEMETRIES: [Telemetry], fn telemetries
 }
 
 /// Links the span of each attempt to the span that enqueued its task, with your version of OpenTelemetry.
@@ -88,7 +80,7 @@ macro_rules! opentelemetry {
 
 /// Sets the trace context in the metadata to the current span, if there is one.
 pub(crate) fn add_current_span(metadata: &mut Metadata) {
-    let Some(otel) = telemetry() else { return };
+    let Some(otel) = telemetries().next() else { return };
     // A program may use the API of OpenTelemetry without `tracing`.
     if let Some(caller) = traceparent((otel.ids)(Some(&Span::current()))).or_else(|| traceparent((otel.ids)(None))) {
         metadata.insert(Metadata::TRACEPARENT, caller);
@@ -98,13 +90,13 @@ pub(crate) fn add_current_span(metadata: &mut Metadata) {
 /// Returns the parent for the span of an attempt. Before version 0.32, `tracing-opentelemetry` gives a trace id only to
 /// a span that is created without one.
 pub(crate) fn parent_of_attempt() -> Option<tracing::Id> {
-    Span::current().id().filter(|_| telemetry().is_none())
+    Span::current().id().filter(|_| telemetries().next().is_none())
 }
 
 /// Makes the new span of an attempt the root of a trace, with the attributes of the messaging conventions. Does nothing
 /// if the program exports no spans.
 pub(crate) fn attempt_begins(span: &Span, task: &'static str, delivery: &Delivery) {
-    let Some(otel) = telemetry() else { return };
+    let Some(otel) = telemetries().next() else { return };
     // Only a layer that exports the span keeps its parent. Before version 0.32, `set_parent` does not report that.
     let in_parent = Arc::new(());
     (otel.detach)(span, Arc::clone(&in_parent));
@@ -131,7 +123,7 @@ pub(crate) fn attempt_begins(span: &Span, task: &'static str, delivery: &Deliver
 /// Ends the span of an attempt.
 pub(crate) fn attempt_ended(span: Span, failure: Option<&Failure>) {
     if let Some(failure) = failure
-        && let Some(otel) = telemetry()
+        && let Some(otel) = telemetries().next()
     {
         (otel.set_text)(&span, "error.type", failure.kind.as_str().into());
         (otel.set_error)(&span, failure.message.clone());

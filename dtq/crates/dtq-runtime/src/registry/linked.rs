@@ -6,52 +6,23 @@
 
 use super::registration::Registration;
 use super::signature::Signature;
+use crate::environment::linked::collect;
 use crate::task::definition::TaskDef;
 use crate::task::shared_options::QueueDef;
 
-#[cfg(not(feature = "linkme"))]
-inventory::collect!(Registration);
-
-/// All linked tasks of the program.
-#[cfg(feature = "linkme")]
-#[linkme::distributed_slice]
-pub static TASKS: [Registration];
-
-#[cfg(not(feature = "linkme"))]
-inventory::collect!(Signature);
-
-/// All linked declarations of the program.
-#[cfg(feature = "linkme")]
-#[linkme::distributed_slice]
-pub static DECLARATIONS: [Signature];
-
-#[cfg(not(feature = "linkme"))]
-inventory::collect!(QueueDef);
-
-/// All queues that the program declares.
-#[cfg(feature = "linkme")]
-#[linkme::distributed_slice]
-pub static QUEUES: [QueueDef];
-
-pub(crate) fn queues() -> impl Iterator<Item = &'static QueueDef> {
-    #[cfg(not(feature = "linkme"))]
-    return inventory::iter::<QueueDef>();
-    #[cfg(feature = "linkme")]
-    QUEUES.iter()
+collect! {
+    /// All linked tasks of the program.
+    TASKS: [Registration], pub(crate) fn tasks
 }
 
-pub(crate) fn declarations() -> impl Iterator<Item = &'static Signature> {
-    #[cfg(not(feature = "linkme"))]
-    return inventory::iter::<Signature>();
-    #[cfg(feature = "linkme")]
-    DECLARATIONS.iter()
+collect! {
+    /// All linked declarations of the program.
+    DECLARATIONS: [Signature], pub(crate) fn declarations
 }
 
-pub(crate) fn tasks() -> impl Iterator<Item = Registration> {
-    #[cfg(not(feature = "linkme"))]
-    return inventory::iter::<Registration>().copied();
-    #[cfg(feature = "linkme")]
-    TASKS.iter().copied()
+collect! {
+    /// All queues that the program declares.
+    QUEUES: [QueueDef], pub(crate) fn queues
 }
 
 /// Returns the definitions of all tasks and declarations, as they are in the attributes.

@@ -167,7 +167,7 @@ impl Registry {
     /// # Errors
     /// See [`Registry::of`].
     pub fn with_linked(explicit: impl IntoIterator<Item = Registration>) -> Result<Self, RegistryError> {
-        Self::of(linked::tasks().chain(explicit))
+        Self::of(linked::tasks().copied().chain(explicit))
     }
 
     /// Creates a registry of these tasks and all declared queues, with their configured options. A task that is

@@ -70,7 +70,7 @@ impl Subscribers {
     pub(crate) fn resolve(&self, with_linked: bool) -> Self {
         let is_replaced =
             |linked: &SubscriberRegistration| self.iter().any(|own| (own.identity)() == (linked.identity)());
-        let linked = linked::subscribers().filter(|linked| with_linked && !is_replaced(linked));
+        let linked = linked::subscribers().copied().filter(|linked| with_linked && !is_replaced(linked));
         Self::of(linked.chain(self.iter().copied()))
     }
 

@@ -24,6 +24,7 @@ pub use options::{QueueConfig, TaskConfig, describe_backoff};
 use super::definition::{Defaults, Task, TaskDef};
 use super::set_up_result::SetUpValue;
 use super::shared_options::{QueueDef, queue_def};
+use crate::environment::linked::collect;
 
 static CONFIG: OnceLock<Result<Config, String>> = OnceLock::new();
 
@@ -203,19 +204,9 @@ impl ConfigFunction {
     }
 }
 
-#[cfg(not(feature = "linkme"))]
-inventory::collect!(ConfigFunction);
-
-/// All linked functions with `#[dtq::config]`.
-#[cfg(feature = "linkme")]
-#[linkme::distributed_slice]
-pub static CONFIGS: [ConfigFunction];
-
-fn functions() -> impl Iterator<Item = &'static ConfigFunction> {
-    #[cfg(not(feature = "linkme"))]
-    return inventory::iter::<ConfigFunction>();
-    #[cfg(feature = "linkme")]
-    CONFIGS.iter()
+collect! {
+    /// All linked functions with `#[dtq::config]`.
+    CONFIGS: [ConfigFunction], fn functions
 }
 
 /// Returns the end of an error message that says where an option of a task is configured, if it is.

@@ -208,7 +208,7 @@ fn accepted_tasks() -> Result<Option<Vec<String>>, String> {
 fn signatures(is_included: &dyn Fn(&TaskDef) -> bool) -> Result<Vec<Signature>, RegistryError> {
     let declarations = linked::declarations().filter(|declared| is_included(&declared.def));
     let mut by_name: BTreeMap<_, _> = declarations.map(|declared| (declared.def.name, *declared)).collect();
-    match Registry::of(linked::tasks().filter(|task| is_included(&task.def))) {
+    match Registry::of(linked::tasks().copied().filter(|task| is_included(&task.def))) {
         Ok(registry) => by_name.extend(registry.iter().map(|task| (task.def.name, task.signature()))),
         Err(RegistryError::Empty) if !by_name.is_empty() => {}
         Err(error) => return Err(error),
