@@ -151,7 +151,7 @@ async fn a_backlog_that_grew_during_a_pause_is_no_problem(w: &World) {
 
 async fn problems_come_in_the_order_of_their_urgency(w: &World) {
     let id = w.create_as(Status::Running, task("charge")).await.id;
-    let longest = vec![RunningTask::new(id, "charge", w.now())];
+    let longest = vec![dtq_core::build!(RunningTask { id, task: "charge".into(), since: w.now() })];
     let worker = |name: &str| with!(info(name), version = name.into(), tasks = vec!["charge".into()]);
     count_attempts(w, "default", 20, 0).await;
     w.heartbeat(with!(worker("1"), longest_running = longest), ALIVE).await;

@@ -1,7 +1,7 @@
 //! Builds evidence for the unit tests of the checks. Tasks are numbered, and times are in seconds.
 
 use dtq::types::event::EventKind;
-use dtq::types::{Priority, QueueName, Record, Status, TaskId};
+use dtq::types::{Metadata, Policy, Priority, QueueName, Record, Status, TaskId, Timestamp};
 
 use super::Check;
 use super::evidence::{Change, Evidence, Snapshot};
@@ -18,6 +18,45 @@ pub(super) struct Story {
 
 pub(super) fn id(task: u64) -> TaskId {
     TaskId::new(QueueName::default(), Priority::default(), 0, task)
+}
+
+/// Returns the record of a task with default options and no arguments.
+fn record(id: TaskId, status: Status) -> Record {
+    dtq_core::build!(Record {
+        id,
+        task: "work".to_owned(),
+        status,
+        attempt: 1,
+        crashes: 0,
+        priority: Priority::default(),
+        policy: Policy::DEFAULT,
+        payload: "{}".into(),
+        metadata: Metadata::new(),
+        result: None,
+        enqueued_at: Timestamp::default(),
+        due_at: None,
+        waits_for: None,
+        parent: None,
+        blocked_by: None,
+        is_shared: false,
+        step_kind: None,
+        step_deadline: None,
+        on_failure: None,
+        started_at: None,
+        worker: None,
+        finished_at: None,
+        attempts: Vec::new(),
+        cancel_requested: false,
+        idempotency_key: None,
+        unique_key: None,
+        group: None,
+        is_ordered: false,
+        progress: None,
+        log: Vec::new(),
+        checkpoint: None,
+        requeued: None,
+        discarded_at: None,
+    })
 }
 
 pub(super) fn design(feature: Feature) -> Design {
@@ -72,7 +111,7 @@ impl Story {
     }
 
     pub(super) fn stored(mut self, task: u64, status: Status) -> Self {
-        self.store.records.insert(id(task), dtq_tests::with!(Record::new(id(task), "work"), status = status));
+        self.store.records.insert(id(task), record(id(task), status));
         self
     }
 

@@ -35,11 +35,6 @@ pub fn worker_id(version: &str) -> WorkerId {
     WorkerId::named(format!("{}{separator}{number:012x}{}", host.trim(), version_hash(version)))
 }
 
-/// Returns true if [`worker_id`] may have made this id for this version. One in 65,536 other versions also matches.
-pub fn is_of_version(worker: &WorkerId, version: &str) -> bool {
-    version_hash_of(worker) == version_hash(version)
-}
-
 /// Returns the end of a worker's id, which is the [`version_hash`] of its version.
 pub fn version_hash_of(worker: &WorkerId) -> &str {
     let id = worker.as_str();

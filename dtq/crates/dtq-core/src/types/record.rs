@@ -400,46 +400,6 @@ impl Record {
     pub fn last_failure(&self) -> Option<&Failure> {
         self.attempts.last().map(|attempt| &attempt.failure)
     }
-
-    /// Returns the record of a queued task with default options and no arguments, as a test fixture.
-    #[doc(hidden)]
-    pub fn new(id: TaskId, task: impl Into<String>) -> Self {
-        Self {
-            id,
-            task: task.into(),
-            status: Status::Queued,
-            attempt: 1,
-            crashes: 0,
-            priority: Priority::default(),
-            policy: Policy::DEFAULT,
-            payload: Bytes::from_static(b"{}"),
-            metadata: Metadata::new(),
-            result: None,
-            enqueued_at: Timestamp::default(),
-            due_at: None,
-            waits_for: None,
-            parent: None,
-            blocked_by: None,
-            is_shared: false,
-            step_kind: None,
-            step_deadline: None,
-            on_failure: None,
-            started_at: None,
-            worker: None,
-            finished_at: None,
-            attempts: Vec::new(),
-            cancel_requested: false,
-            idempotency_key: None,
-            unique_key: None,
-            group: None,
-            is_ordered: false,
-            progress: None,
-            log: Vec::new(),
-            checkpoint: None,
-            requeued: None,
-            discarded_at: None,
-        }
-    }
 }
 
 buildable!(

@@ -150,14 +150,6 @@ buildable!(
     }
 );
 
-impl RunningTask {
-    /// Describes an attempt that began at `since`.
-    #[doc(hidden)]
-    pub fn new(id: TaskId, task: impl Into<String>, since: Timestamp) -> Self {
-        Self { id, task: task.into(), since }
-    }
-}
-
 buildable!(
     /// A deployment of a program's version: see [`Client::versions`].
     ///
