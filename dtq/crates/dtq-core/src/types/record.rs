@@ -442,17 +442,24 @@ buildable!(
 impl QueueStats {
     /// Returns the count of one status.
     pub const fn of(&self, status: Status) -> u64 {
+        let mut stats = *self;
+        *stats.of_mut(status)
+    }
+
+    /// Returns the count of one status, for a store to change.
+    #[doc(hidden)]
+    pub const fn of_mut(&mut self, status: Status) -> &mut u64 {
         match status {
-            Status::Delayed => self.delayed,
-            Status::Queued => self.queued,
-            Status::Running => self.running,
-            Status::Retrying => self.retrying,
-            Status::Waiting => self.waiting,
-            Status::Succeeded => self.succeeded,
-            Status::Failed => self.failed,
-            Status::DeadLettered => self.dead_lettered,
-            Status::Cancelled => self.cancelled,
-            Status::Expired => self.expired,
+            Status::Delayed => &mut self.delayed,
+            Status::Queued => &mut self.queued,
+            Status::Running => &mut self.running,
+            Status::Retrying => &mut self.retrying,
+            Status::Waiting => &mut self.waiting,
+            Status::Succeeded => &mut self.succeeded,
+            Status::Failed => &mut self.failed,
+            Status::DeadLettered => &mut self.dead_lettered,
+            Status::Cancelled => &mut self.cancelled,
+            Status::Expired => &mut self.expired,
         }
     }
 

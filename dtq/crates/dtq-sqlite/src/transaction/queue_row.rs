@@ -275,10 +275,10 @@ impl Queue {
     /// Updates the counts for a change of status. `from` is `None` for a new task.
     pub(crate) fn count_transition(&mut self, from: Option<Status>, to: Status) {
         if let Some(from) = from {
-            let count = self.count(from);
+            let count = self.state.counts.of_mut(from);
             *count = count.saturating_sub(1);
         }
-        *self.count(to) += 1;
+        *self.state.counts.of_mut(to) += 1;
         let frees_permit = from == Some(Status::Running) && to != Status::Running && self.may_limit_concurrency();
         if to == Status::Queued || frees_permit {
             self.wakes.one();
@@ -304,22 +304,6 @@ impl Queue {
     /// Returns the number of running tasks.
     pub(crate) fn running(&self) -> u64 {
         self.state.counts.running
-    }
-
-    fn count(&mut self, status: Status) -> &mut u64 {
-        let counts = &mut self.state.counts;
-        match status {
-            Status::Delayed => &mut counts.delayed,
-            Status::Queued => &mut counts.queued,
-            Status::Running => &mut counts.running,
-            Status::Retrying => &mut counts.retrying,
-            Status::Waiting => &mut counts.waiting,
-            Status::Succeeded => &mut counts.succeeded,
-            Status::Failed => &mut counts.failed,
-            Status::DeadLettered => &mut counts.dead_lettered,
-            Status::Cancelled => &mut counts.cancelled,
-            Status::Expired => &mut counts.expired,
-        }
     }
 
     /// Returns the calls to wake after all changes are written.
