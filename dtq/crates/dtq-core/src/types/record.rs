@@ -181,11 +181,7 @@ impl Failure {
 pub fn cut(mut text: String, limit: usize) -> String {
     const MARK: &str = " [cut]";
     if text.len() > limit {
-        let mut end = limit - MARK.len();
-        while !text.is_char_boundary(end) {
-            end -= 1;
-        }
-        text.truncate(end);
+        text.truncate(text.floor_char_boundary(limit - MARK.len()));
         text.push_str(MARK);
     }
     text

@@ -17,7 +17,7 @@ const COLUMNS: &str =
     check_at, last_at, last_task, enqueued, skipped, covered_until";
 
 /// The row of a schedule. Instants are milliseconds.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct StoredSchedule {
     pub(super) name: String,
     pub(super) spec: String,
@@ -42,25 +42,7 @@ impl StoredSchedule {
     /// Creates an empty schedule. Its revision was never used before, because a worker may still compute a run of a
     /// removed schedule with the same name.
     pub(super) fn new(name: &str, now: Timestamp) -> Self {
-        Self {
-            name: name.to_owned(),
-            spec: String::new(),
-            payload: Bytes::new(),
-            in_code: false,
-            revision: now.as_millis(),
-            paused: false,
-            undeclared_at: None,
-            declared_until: 0,
-            since: now.as_millis(),
-            planned_at: 0,
-            next_at: None,
-            check_at: None,
-            last_at: None,
-            last_task: None,
-            enqueued: 0,
-            skipped: 0,
-            covered_until: None,
-        }
+        Self { name: name.to_owned(), revision: now.as_millis(), since: now.as_millis(), ..Self::default() }
     }
 
     fn read(row: &Row<'_>) -> JobResult<Self> {
