@@ -123,6 +123,7 @@
 //! 200 queues, 500 task names and 500 schedules that it sees. Any further ones share the label value `other`, which
 //! reports the sum of their counts and the maximum of their times.
 //!
+//! - Only a worker has the metrics of attempts, waits and messages, and those that begin with `dtq_worker_`.
 //! - `dtq_enqueued_total` counts a call in a transaction even if it is merged or rolled back.
 //! - `dtq_store_call_duration_seconds` excludes waits for tasks or events.
 //! - The `kind` of `dtq_store_errors_total` is `unreachable`, `timeout`, `refused`, `unusable`, `rejected` or

@@ -37,7 +37,8 @@ use crate::task::definition::Task;
 /// # Cost
 /// SQLite and Postgres have indexes for the name, the group and the key, so a page costs about as much as its rows.
 /// They check the status of each task that they find. Redis has no such indexes: each page and each count reads all
-/// tasks of the queue that have the selected statuses.
+/// tasks of the queue that have the selected statuses. With more than a few thousand there, keep the ids in your own
+/// database instead.
 #[must_use = "a list does nothing by itself"]
 pub struct TaskList<T> {
     place: Place,
