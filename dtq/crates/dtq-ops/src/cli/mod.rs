@@ -178,6 +178,7 @@ fn run_program(program: Program<'_>, args: ProgramArgs, set_up: SetUpFn<'_>) -> 
                 if tasks.check {
                     store.check_current()?;
                     with_session(program, &store, None, async |session| {
+                        session.client.store().refuse_migrations();
                         boxed_local(tasks.check(session, &registry)).await
                     })
                 } else {

@@ -1,6 +1,7 @@
 //! Sends the commands of operations to the server that has their keys.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dtq_core::internal::{boxed, join_boxed};
@@ -23,6 +24,7 @@ pub(crate) struct Router {
     url: Url,
     settings: Settings,
     route: Route,
+    may_migrate: AtomicBool,
 }
 
 enum Route {
@@ -41,7 +43,11 @@ impl Router {
                 Route::Cluster(Box::new(Cluster::new(url.address.clone(), seeds, settings.clone())))
             }
         };
-        Arc::new(Self { url, settings, route })
+        Arc::new(Self { url, settings, route, may_migrate: AtomicBool::new(true) })
+    }
+
+    pub(crate) fn refuse_migrations(&self) {
+        self.may_migrate.store(false, Ordering::Relaxed);
     }
 
     pub(crate) fn url(&self) -> &Url {
@@ -79,7 +85,7 @@ impl Router {
     ) -> BoxFuture<'a, Result<Value>> {
         boxed(async move {
             match self.call_once(operation, function, call).await {
-                Err(StoreError::Refused { remedy: OLDER_FORMAT, .. }) => {
+                Err(StoreError::Refused { remedy: OLDER_FORMAT, .. }) if self.may_migrate.load(Ordering::Relaxed) => {
                     boxed(self.migrate(root_of(call))).await?;
                     self.call_once(operation, function, call).await
                 }

@@ -27,7 +27,7 @@ pub(in crate::cli) enum QueueCommand {
     Resume(pause::Pause),
     /// Delete the backlog of a queue (all unfinished tasks that are not running), after a confirmation
     Purge(super::actions::PurgeQueue),
-    /// Delete the records of finished tasks, except dead letters, to free space, after a confirmation
+    /// Delete the records of finished tasks that have the default retention, to free space, after a confirmation
     Prune(prune::Prune),
     /// Show or change the limits of a queue, or of one group
     Limits(limits::Limits),
