@@ -34,14 +34,14 @@ named_enum!(
         Permanent = "permanent",
         /// The handler panicked.
         Panic = "panic",
-        /// The attempt ran longer than its timeout.
+        /// The attempt, or the whole workflow, ran longer than its timeout.
         Timeout = "timeout",
         /// The stored arguments cannot be decoded to the handler's types. The task first waits for a
         /// worker that can decode them, and uses no attempt.
         Undecodable = "undecodable",
         /// The result could not be encoded, or was too large.
         Unencodable = "unencodable",
-        /// The worker has no task with that name.
+        /// The worker has no task with that name. It first waits for a worker that has it, for 24 hours by default.
         UnknownTask = "unknown_task",
         /// The worker died, or its lease expired.
         WorkerLost = "worker_lost",

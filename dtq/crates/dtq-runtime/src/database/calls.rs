@@ -22,7 +22,7 @@ use crate::workflow::{SignalCall, SignalError};
 impl<T: Task> Call<T> {
     /// Enqueues the task when a transaction commits, and returns its handle at once. The store must be in the same
     /// Postgres database: see [`database`](crate::database). On a connection without a transaction, the call commits by
-    /// itself.
+    /// itself. It does not create dtq's tables, so call [`Client::migrate`] first if the database is new.
     ///
     /// Keys are checked at the commit. If the call is a duplicate, the handle and its id lead to the existing task, and
     /// [`Handle::merged_into`] says so. The delay and the time to live count from this call.

@@ -43,7 +43,7 @@ const MAX_LOGGED_NAMES: usize = 100;
 ///
 /// A worker claims tasks from its queues, runs them, and stores their outcomes. It owns a lease on each running task,
 /// so that other workers can reclaim its tasks if it dies. It keeps running through an outage of
-/// the store.
+/// the store. A dedicated thread renews the leases, so a task that blocks the runtime does not lose its lease.
 ///
 /// Use this type to embed a worker in your own program. It installs no signal handlers and no `tracing` subscriber. For
 /// a standalone worker program, use [`#[dtq::main]`](https://docs.rs/dtq/latest/dtq/attr.main.html).
