@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Compares dtq with other libraries, and optionally with another commit of dtq. See docs/internals/benchmarks.md.
+# Compares dtq with other libraries, and optionally with another commit of dtq. See README.md in this folder.
 #
 #   tests/tools/compare/run.sh [--baseline COMMIT] [features] [--help | OPTION..]
 set -euo pipefail
