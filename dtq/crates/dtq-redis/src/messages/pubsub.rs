@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use dtq_core::store::messages::{AckOutcome, CleanupReport, Consumer, Disposition};
 use dtq_core::store::{Result, StoreError};
-use dtq_core::types::{Incoming, SubscriberDef, SubscriptionForm};
+use dtq_core::types::{ErrorKind, Incoming, SubscriberDef, SubscriptionForm};
 use redis::aio::{AsyncPushSender, SendError};
 use redis::{PushInfo, PushKind, Value};
 use tokio::sync::mpsc;
@@ -63,17 +63,22 @@ impl ChannelConsumer {
         Self { connections, def, listening: Default::default() }
     }
 
+    /// Returns `SUBSCRIBE` or `UNSUBSCRIBE` for the source, in the variant for its form.
+    fn command(&self, name: &str) -> redis::Cmd {
+        let prefix = match self.def.form {
+            SubscriptionForm::Pattern => "P",
+            SubscriptionForm::Sharded => "S",
+            _ => "",
+        };
+        redis::cmd(&format!("{prefix}{name}")).arg(self.def.source).take()
+    }
+
     async fn listen(&self) -> Result<Listening> {
         let (sender, messages) = mpsc::channel(BUFFER);
         let lost = Arc::new(AtomicU64::new(0));
         let buffer = Buffer { messages: sender, lost: lost.clone() };
         let mut connection = self.connections.listening(READ, Arc::new(buffer)).await?;
-        let mut subscribe = redis::cmd(match self.def.form {
-            SubscriptionForm::Pattern => "PSUBSCRIBE",
-            SubscriptionForm::Sharded => "SSUBSCRIBE",
-            _ => "SUBSCRIBE",
-        });
-        subscribe.arg(self.def.source);
+        let subscribe = self.command("SUBSCRIBE");
         self.connections.run_blocking(READ, &mut connection, &subscribe, Duration::ZERO).await?;
         Ok(Listening { connection, messages, lost, last_reply: Instant::now() })
     }
@@ -88,18 +93,21 @@ impl ChannelConsumer {
         Some(message_format::of_value(channel, reply::bytes(parts.next()?)?))
     }
 
-    /// Publishes a copy to a channel, and warns if nobody receives it.
-    async fn send(&self, channel: &str, value: &[u8]) -> Result<()> {
+    /// Publishes a copy to a channel. Returns false if nobody receives it.
+    async fn send(&self, channel: &str, value: &[u8]) -> Result<bool> {
         let mut publish = redis::cmd(if self.def.form == SubscriptionForm::Sharded { "SPUBLISH" } else { "PUBLISH" });
         publish.arg(channel).arg(value);
-        let receivers = reply::int(&self.connections.run("publish", &publish).await?).unwrap_or(0);
-        if receivers == 0 {
-            tracing::warn!(
-                channel,
-                "message lost: its retry or dead letter was published to a channel without subscribers"
-            );
+        Ok(reply::int(&self.connections.run("publish", &publish).await?) > Some(0))
+    }
+
+    /// Converts the messages that were taken from the buffer, and reports those that did not fit into it.
+    fn received(&self, listening: &Listening, found: impl IntoIterator<Item = PushInfo>) -> Vec<Incoming> {
+        let lost = listening.lost.swap(0, Ordering::AcqRel);
+        if lost > 0 {
+            let channel = self.def.source;
+            tracing::warn!(channel, lost, buffer = BUFFER, "messages lost: the subscriber's buffer is full");
         }
-        Ok(())
+        found.into_iter().filter_map(|info| self.message(info)).collect()
     }
 }
 
@@ -146,23 +154,16 @@ impl Consumer for ChannelConsumer {
         };
         // After an error the connection is dropped, and the next read subscribes again.
         let found = listening.next(&self.connections, max, block).await?;
-        let lost = listening.lost.swap(0, Ordering::AcqRel);
-        if lost > 0 {
-            let channel = self.def.source;
-            let buffer = BUFFER;
-            tracing::warn!(channel, lost, buffer, "messages lost: the subscriber's buffer is full");
-        }
-        *slot = Some(listening);
-        Ok(found.into_iter().filter_map(|info| self.message(info)).collect())
+        Ok(self.received(slot.insert(listening), found))
     }
 
     async fn stop_reading(&self) -> Vec<Incoming> {
         let Some(mut listening) = self.listening.lock().await.take() else { return Vec::new() };
-        // The reply follows the messages that are on their way.
-        let _ =
-            self.connections.run_blocking(READ, &mut listening.connection, &redis::cmd("PING"), Duration::ZERO).await;
-        listening.messages.close();
-        std::iter::from_fn(|| listening.messages.try_recv().ok()).filter_map(|info| self.message(info)).collect()
+        // The reply follows the messages that are on their way. After it, no copy counts this worker as a receiver.
+        let unsubscribe = self.command("UNSUBSCRIBE");
+        let _ = self.connections.run_blocking(READ, &mut listening.connection, &unsubscribe, Duration::ZERO).await;
+        let found = Vec::from_iter(std::iter::from_fn(|| listening.messages.try_recv().ok()));
+        self.received(&listening, found)
     }
 
     async fn settle(&self, message: &Incoming, disposition: &Disposition) -> Result<AckOutcome> {
@@ -174,7 +175,12 @@ impl Consumer for ChannelConsumer {
                     // A channel keeps nothing, so the default is a list.
                     return commands::run(&self.connections, &Fence::None, &[Command::push(&to, letter)], &mut 0).await;
                 }
-                self.send(&to, &letter).await?;
+                if !self.send(&to, &letter).await? {
+                    tracing::warn!(
+                        channel = &*to,
+                        "message lost: its dead letter went to a channel without subscribers"
+                    );
+                }
             }
             Disposition::Retry => self.requeue(message, true).await?,
             Disposition::Later { counted, .. } => self.requeue(message, *counted).await?,
@@ -184,16 +190,16 @@ impl Consumer for ChannelConsumer {
     }
 
     async fn requeue(&self, message: &Incoming, counted: bool) -> Result<()> {
-        match self.def.retry_channel() {
-            Some(channel) => {
-                self.send(channel, &message_format::value(message, &message_format::again(message, counted))).await
-            }
-            None => Err(StoreError::rejected(
-                "publish",
-                self.connections.address().to_owned(),
-                "retries cannot be published to a pattern: set retry_to".into(),
-            )),
+        let Some(channel) = self.def.retry_channel() else {
+            let reason = "retries cannot be published to a pattern: set retry_to".into();
+            return Err(StoreError::rejected("publish", self.connections.address().to_owned(), reason));
+        };
+        if !self.send(channel, &message_format::value(message, &message_format::again(message, counted))).await? {
+            tracing::warn!(channel, "a retry has found no subscriber, so its message becomes a dead letter");
+            let reason = "its retry has found no subscriber".into();
+            self.settle(message, &Disposition::Dead { kind: ErrorKind::Retry, reason }).await?;
         }
+        Ok(())
     }
 
     async fn renew(&self) -> Result<Vec<String>> {

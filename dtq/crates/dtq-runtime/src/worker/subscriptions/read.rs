@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use dtq_core::internal::join_boxed;
 use dtq_core::store::messages::Disposition;
 use dtq_core::store::{BATCH, Result};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -52,9 +53,9 @@ impl Reader {
                 }
             }
         }
-        for message in self.subscription.consumer.stop_reading().await {
-            acknowledge::settle(&self.subscription, &message, Disposition::Release).await;
-        }
+        let unread = self.subscription.consumer.stop_reading().await;
+        let release = |message| acknowledge::settle(&self.subscription, message, Disposition::Release);
+        join_boxed(unread.iter().map(release)).await;
     }
 
     /// Waits for a permit and a free slot, and returns permits for up to `max` free slots. Messages stay on the
