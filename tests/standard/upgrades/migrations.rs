@@ -143,6 +143,9 @@ fn a_check_before_a_deployment_migrates_no_store() {
     for kind in [Kind::Sqlite, Kind::Postgres, Kind::Redis] {
         let site = Site::recorded(kind, OLDEST);
         assert_refused(&site, site.command(&todays_program(), None).args(["tasks", "--check"]), "`store migrate`");
+        // This set-up function reads a queue.
+        let mut with_set_up = site.command(&todays_program(), Some("count"));
+        assert_refused(&site, with_set_up.args(["tasks", "--check", "--set-up"]), "`store migrate`");
     }
 }
 

@@ -173,12 +173,13 @@ fn run_program(program: Program<'_>, args: ProgramArgs, set_up: SetUpFn<'_>) -> 
         Command::Store(command) => command.run(store)?,
         Command::Tasks(tasks) => {
             let store = store?;
+            if tasks.check {
+                store.keep_format()?;
+            }
             with_app(&store, set_up, tasks.set_up, |registry| {
                 registry.check_configured_names().map_err(CliError::usage)?;
                 if tasks.check {
-                    store.check_current()?;
                     with_session(program, &store, None, async |session| {
-                        session.client.store().refuse_migrations();
                         boxed_local(tasks.check(session, &registry)).await
                     })
                 } else {

@@ -67,9 +67,16 @@ impl StoreSettings {
     }
 
     /// Like [`check_exists`](Self::check_exists), for a check before a deployment. The old programs must still start
-    /// after it, so it also refuses to migrate a file that is not in use.
-    pub(super) fn check_current(&self) -> CliResult {
-        if connect::is_outdated_file(&self.url()?.value, false) { Err(outdated()) } else { self.check_exists() }
+    /// after it, so nothing in this process migrates the store, not even a file that is not in use.
+    pub(super) fn keep_format(&self) -> CliResult {
+        if connect::is_outdated_file(&self.url()?.value, false) {
+            return Err(outdated());
+        }
+        self.check_exists()?;
+        let client = self.client()?;
+        client.store().refuse_migrations();
+        client.set_for_process();
+        Ok(())
     }
 
     /// Returns the client that the program has set, or else a new one.
