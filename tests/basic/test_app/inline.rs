@@ -68,29 +68,41 @@ async fn consecutive_steps_share_one_attempt_as_on_a_worker(t: &TestApp) {
 #[dtq::test]
 async fn run_next_runs_one_step_at_a_time(t: &TestApp) {
     doubles_thrice::enqueue(1).await.unwrap();
+    assert_eq!(doubled_one_at_a_time(t).await, [2, 4, 8]);
+    doubles_all::enqueue(3).await.unwrap();
+    assert_eq!(doubled_one_at_a_time(t).await, [0, 2, 4]);
+}
+
+async fn doubled_one_at_a_time(t: &TestApp) -> Vec<u32> {
     let mut results = Vec::new();
     while let Some(attempt) = t.run_next().await {
         if attempt.task == "doubles" {
             results.push(attempt.result::<u32>());
         }
     }
-    assert_eq!(results, [2, 4, 8]);
+    results
 }
 
 #[dtq::test]
 async fn consecutive_steps_that_are_not_deterministic_block_their_workflow(t: &TestApp) {
     static CALLS: AtomicU32 = AtomicU32::new(0);
     #[dtq::task]
-    async fn doubles_a_counter(flow: &Flow) -> Result<u32, TaskError> {
+    async fn doubles_a_counter(flow: &Flow, waits: bool) -> Result<(), TaskError> {
         flow.run(doubles::enqueue(CALLS.fetch_add(1, Ordering::Relaxed))).await?;
-        Ok(flow.run(doubles::enqueue(1)).await?)
+        flow.run(doubles::enqueue(1)).await?;
+        if waits {
+            flow.sleep(Duration::from_hours(1)).await;
+        }
+        Ok(())
     }
 
-    doubles_a_counter::enqueue().await.unwrap();
+    doubles_a_counter::enqueue_many([false, true]).await.unwrap();
     let report = t.drain().await;
-    let failure = report.attempts_of::<doubles_a_counter>()[0].failure.clone().unwrap();
-    assert_eq!(failure.kind, ErrorKind::Blocked);
-    assert!(failure.message.contains("different arguments"), "{failure:?}");
+    assert_eq!(report.attempts_of::<doubles_a_counter>().len(), 2);
+    for attempt in report.attempts_of::<doubles_a_counter>() {
+        let failure = attempt.failure.as_ref().unwrap();
+        assert!(failure.kind == ErrorKind::Blocked && failure.message.contains("different arguments"), "{failure:?}");
+    }
 }
 
 #[dtq::test]

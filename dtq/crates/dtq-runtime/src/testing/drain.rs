@@ -226,6 +226,8 @@ impl TestApp {
         let config = WorkerConfig::new().unknown_task_timeout(Duration::ZERO).threads(usize::MAX);
         // Each resumption replays its workflow, so that a test finds code that is not deterministic.
         let config = config.workflow_cache(0);
+        // With one slot, parallel inline steps also run one at a time.
+        let config = if amount == Amount::One { config.concurrency(1) } else { config };
         let clock = Clock::Manual(self.clock.clone());
         let worker = ManualWorker::new(self.client.clone(), registry, self.app().states(), config, clock, amount);
         worker
