@@ -266,6 +266,7 @@ async fn a_blocked_workflow_is_listed_while_its_retry_is_queued(w: &World) {
 
 async fn a_rollback_names_the_version_on_which_the_task_worked(w: &World) {
     deploy_good(w, "1.0").await;
+    deploy(w, "1.5").await; // It never runs the task.
     for (version, error) in [("2.0", "no currency"), ("3.0", "no amount")] {
         let bad = deploy(w, version).await;
         w.enqueue_many(9, || task("charge")).await;
@@ -274,6 +275,23 @@ async fn a_rollback_names_the_version_on_which_the_task_worked(w: &World) {
     let page = open(w, "/").await;
     page.shows("Version 3.0 is failing").shows("roll back to version 1.0");
     assert!(!page.html.contains("roll back to version 2.0"));
+}
+
+async fn a_stranded_task_is_found_behind_many_later_errors(w: &World) {
+    w.enqueue(task("charge")).await;
+    for _ in 0..4 {
+        w.heartbeat(info("w1"), ALIVE).await;
+        fail_ready(w, &claim_request(1).worker, "the ledger is locked", 10 * MINUTE).await;
+        w.advance(10 * MINUTE);
+    }
+    fail_ready(w, &claim_request(1).worker, "the ledger is locked", HOUR).await;
+    w.advance(MINUTE);
+    let words = ["red", "green", "blue", "cyan", "pink", "grey"];
+    for (one, other) in words.iter().flat_map(|one| words.map(|other| (one, other))) {
+        fail_many(w, 2, || task(&format!("{one}_{other}")), &format!("{one} is not {other}")).await;
+    }
+    let report = ProgramFixture::new(w).run(&["doctor"]);
+    assert!(report.out.contains("the ledger is locked"), "{report:?}");
 }
 
 async fn a_pause_asks_for_a_rollback_only_until_it_is_done(w: &World) {
@@ -367,6 +385,7 @@ on_all_stores!(
     many_names_that_each_fail_once_are_a_problem,
     a_task_that_leaves_no_record_is_found_by_its_counts,
     a_rollback_names_the_version_on_which_the_task_worked,
+    a_stranded_task_is_found_behind_many_later_errors,
     a_pause_asks_for_a_rollback_only_until_it_is_done,
     the_group_with_most_dead_letters_is_blamed_only_if_others_succeed,
     larger_errors_do_not_hide_an_incident,

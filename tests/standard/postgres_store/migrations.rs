@@ -66,6 +66,8 @@ async fn an_upgrade_fails_no_call_and_migrate_restores_what_was_dropped() {
         "DROP TABLE dtq.queues CASCADE",
         "DELETE FROM dtq.totals",
         "DROP FUNCTION dtq.repair_after_truncation CASCADE",
+        "DROP PROCEDURE dtq.run_settle",
+        "DROP FUNCTION dtq.entry_points",
         "DROP TRIGGER commit_request ON dtq.requests",
     ]
     .into_iter()

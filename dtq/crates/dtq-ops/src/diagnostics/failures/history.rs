@@ -92,7 +92,8 @@ impl<'a> History<'a> {
             let own = points.iter().filter(|point| self.version_of(point) == Some(*version));
             let all =
                 own.map(|point| Tally { attempts: point.outcomes.attempts(), failures: point.outcomes.failures() });
-            rule::sum(&Vec::from_iter(all)).share() < 0.5
+            let Tally { attempts, failures } = rule::sum(&Vec::from_iter(all));
+            failures < attempts.div_ceil(2)
         };
         let named = |version: usize| self.overview.versions[version].clone();
         let suspect = version.map(named);

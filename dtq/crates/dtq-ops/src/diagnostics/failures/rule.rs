@@ -147,7 +147,7 @@ pub(super) fn sum(series: &[Tally]) -> Tally {
 }
 
 impl Tally {
-    pub(super) fn share(self) -> f64 {
+    fn share(self) -> f64 {
         self.failures as f64 / self.attempts.max(1) as f64
     }
 
