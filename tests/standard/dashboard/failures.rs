@@ -290,7 +290,7 @@ async fn a_stranded_task_is_found_behind_many_later_errors(w: &World) {
     for (one, other) in words.iter().flat_map(|one| words.map(|other| (one, other))) {
         fail_many(w, 2, || task(&format!("{one}_{other}")), &format!("{one} is not {other}")).await;
     }
-    let report = ProgramFixture::new(w).run(&["doctor"]);
+    let report = ProgramFixture::new(w).dtq(&["doctor"]);
     assert!(report.out.contains("the ledger is locked"), "{report:?}");
 }
 

@@ -264,8 +264,10 @@ impl Attempt<'_> {
             self.runtime.run(&program, move || execution.run().map(|next| (execution, next))).await?;
         let compares_runs = execution.needs_verification(self.runtime.is_check());
         // Inline steps follow each other without a replay, so a test replays the workflow after the last one.
-        let is_done = || self.inline.is_idle() && execution.waiting_inline(execution.journal.now).next().is_none();
-        let replays = self.runtime.is_check() && self.inline.has_begun && (execution.has_ended() || is_done());
+        let replays = self.runtime.is_check()
+            && self.inline.has_begun
+            && (execution.has_ended()
+                || self.inline.is_idle() && execution.waiting_inline(execution.journal.now).next().is_none());
         if compares_runs || replays {
             let journal = Journal::new(self.read_history().await?)?;
             let journal = execution.with_unwritten_events(journal);
