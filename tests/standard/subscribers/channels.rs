@@ -106,6 +106,18 @@ async fn channel_retry_that_nobody_receives_becomes_a_dead_letter() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pattern_retry_to_a_channel_without_subscribers_counts_as_a_dead_letter() {
+    let fixture = SubscriberFixture::new();
+    let mut pattern = reading(SubscriptionForm::Pattern, "orders.*");
+    pattern.retry_to = Some("elsewhere");
+    pattern.backoff = SOON;
+    let worker = fixture.worker(pattern).await;
+    publish(&fixture.server, "PUBLISH", "orders.eu", "error");
+    fixture.counts(&worker, |stats| stats.dead_lettered, 1).await;
+    assert!(worker.stop().await.drained);
+}
+
 /// The number of subscribers.
 fn subscribers(server: &RedisServer) -> Option<i64> {
     let answer: (String, i64) = server.try_command(&["PUBSUB", "NUMSUB", KEY]).ok()?;

@@ -78,7 +78,7 @@ pub trait Consumer: Send + Sync + 'static {
     ///
     /// # Errors
     /// When the server fails. The call may then be repeated.
-    async fn requeue(&self, message: &Incoming, counted: bool) -> Result<()>;
+    async fn requeue(&self, message: &Incoming, counted: bool) -> Result<AckOutcome>;
 
     /// Renews the ownership of all messages that this subscriber has read and not settled. Returns the ids of messages
     /// that another consumer has claimed.
@@ -138,6 +138,8 @@ pub enum AckOutcome {
     Done,
     /// Another consumer owns the message; nothing changed.
     Lost,
+    /// A copy was published to a channel without subscribers.
+    Unreceived,
 }
 
 /// The result of [`Consumer::clean_up`].

@@ -133,7 +133,7 @@ pub(super) async fn run(
     // between, it is processed twice.
     let no_commands = &[];
     match fenced(connections, fence, no_commands).await? {
-        AckOutcome::Lost => Ok(AckOutcome::Lost),
+        other => Ok(other),
         AckOutcome::Done => run_in_order(connections, commands, applied).await,
     }
 }

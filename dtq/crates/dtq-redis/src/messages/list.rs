@@ -264,12 +264,12 @@ impl Consumer for ListConsumer {
         Ok(outcome)
     }
 
-    async fn requeue(&self, message: &Incoming, counted: bool) -> Result<()> {
+    async fn requeue(&self, message: &Incoming, counted: bool) -> Result<AckOutcome> {
         let command = Command::push(
             self.shared.def.source,
             message_format::value(message, &message_format::again(message, counted)),
         );
-        commands::run(&self.connections, &Fence::None, &[command], &mut 0).await.map(drop)
+        commands::run(&self.connections, &Fence::None, &[command], &mut 0).await
     }
 
     async fn renew(&self) -> Result<Vec<String>> {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use dtq_core::store::messages::{AckOutcome, CleanupReport, Consumer, Disposition};
 use dtq_core::store::{Result, StoreError};
-use dtq_core::types::{ErrorKind, Incoming, SubscriberDef, SubscriptionForm};
+use dtq_core::types::{Incoming, SubscriberDef, SubscriptionForm};
 use redis::aio::{AsyncPushSender, SendError};
 use redis::{PushInfo, PushKind, Value};
 use tokio::sync::mpsc;
@@ -182,24 +182,20 @@ impl Consumer for ChannelConsumer {
                     );
                 }
             }
-            Disposition::Retry => self.requeue(message, true).await?,
-            Disposition::Later { counted, .. } => self.requeue(message, *counted).await?,
+            Disposition::Retry => return self.requeue(message, true).await,
+            Disposition::Later { counted, .. } => return self.requeue(message, *counted).await,
             Disposition::Ack | Disposition::Drop | Disposition::Release => {}
         }
         Ok(AckOutcome::Done)
     }
 
-    async fn requeue(&self, message: &Incoming, counted: bool) -> Result<()> {
+    async fn requeue(&self, message: &Incoming, counted: bool) -> Result<AckOutcome> {
         let Some(channel) = self.def.retry_channel() else {
             let reason = "retries cannot be published to a pattern: set retry_to".into();
             return Err(StoreError::rejected("publish", self.connections.address().to_owned(), reason));
         };
-        if !self.send(channel, &message_format::value(message, &message_format::again(message, counted))).await? {
-            tracing::warn!(channel, "a retry has found no subscriber, so its message becomes a dead letter");
-            let reason = "its retry has found no subscriber".into();
-            self.settle(message, &Disposition::Dead { kind: ErrorKind::Retry, reason }).await?;
-        }
-        Ok(())
+        let copy = message_format::value(message, &message_format::again(message, counted));
+        Ok(if self.send(channel, &copy).await? { AckOutcome::Done } else { AckOutcome::Unreceived })
     }
 
     async fn renew(&self) -> Result<Vec<String>> {

@@ -220,7 +220,7 @@ impl Message {
         };
         *settled = true;
         match outcome {
-            AckOutcome::Done => Ok(()),
+            AckOutcome::Done | AckOutcome::Unreceived => Ok(()),
             AckOutcome::Lost => Err(AckError::Lost),
         }
     }

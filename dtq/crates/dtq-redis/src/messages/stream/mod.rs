@@ -205,9 +205,9 @@ impl Consumer for StreamConsumer {
         Ok(outcome)
     }
 
-    async fn requeue(&self, message: &Incoming, counted: bool) -> Result<()> {
+    async fn requeue(&self, message: &Incoming, counted: bool) -> Result<AckOutcome> {
         let command = Command::append(self.shared.def.source, self.copy(message, again(message, counted)));
-        commands::run(&self.connections, &Fence::None, &[command], &mut 0).await.map(drop)
+        commands::run(&self.connections, &Fence::None, &[command], &mut 0).await
     }
 
     async fn renew(&self) -> Result<Vec<String>> {

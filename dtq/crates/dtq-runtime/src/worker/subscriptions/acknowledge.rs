@@ -42,10 +42,8 @@ pub(crate) async fn settle(subscription: &Arc<Subscription>, message: &Incoming,
             record_lost(subscription, message);
             return;
         }
-        None => {
-            subscription.worker.settlement_failed.store(true, Ordering::Release);
-            return;
-        }
+        Some(AckOutcome::Unreceived) => return give_up(subscription, message).await,
+        None => return,
     }
 
     if let Some((delay, counted)) = delayed_copy {
@@ -55,8 +53,14 @@ pub(crate) async fn settle(subscription: &Arc<Subscription>, message: &Incoming,
 
 /// Returns a suspect to its source before its handler has started. Its attempt does not count.
 pub(super) async fn release_suspect(subscription: &Subscription, message: &Incoming) {
-    if persist(subscription, message, Sent::Settlement(&Disposition::Release)).await.is_none() {
-        subscription.worker.settlement_failed.store(true, Ordering::Release);
+    persist(subscription, message, Sent::Settlement(&Disposition::Release)).await;
+}
+
+/// Turns a message into a dead letter, because nobody has received its retry.
+async fn give_up(subscription: &Subscription, message: &Incoming) {
+    let dead = Disposition::Dead { kind: ErrorKind::Retry, reason: "its retry has found no subscriber".into() };
+    if persist(subscription, message, Sent::Settlement(&dead)).await.is_some() {
+        record_settled(subscription, message, &dead);
     }
 }
 
@@ -65,8 +69,8 @@ fn keep_copy(subscription: Arc<Subscription>, message: Incoming, delay: Duration
     let tracker = subscription.worker.tracker.clone();
     tracker.spawn(in_process(boxed(async move {
         subscription.reader_stopped.run_until_cancelled(tokio::time::sleep(delay)).await;
-        if persist(&subscription, &message, Sent::Copy { counted }).await.is_none() {
-            subscription.worker.settlement_failed.store(true, Ordering::Release);
+        if persist(&subscription, &message, Sent::Copy { counted }).await == Some(AckOutcome::Unreceived) {
+            give_up(&subscription, &message).await;
         }
     })));
 }
@@ -86,14 +90,14 @@ async fn persist(subscription: &Subscription, message: &Incoming, sent: Sent<'_>
     loop {
         let reply = match sent {
             Sent::Settlement(disposition) => subscription.consumer.settle(message, disposition).await,
-            Sent::Copy { counted } => subscription.consumer.requeue(message, counted).await.map(|()| AckOutcome::Done),
+            Sent::Copy { counted } => subscription.consumer.requeue(message, counted).await,
         };
         let pause = match reply {
             Ok(reply) => {
                 outage.record_success();
                 // If an earlier call was applied but its reply was lost, the server reports the message as lost. That
                 // must count as done, or the caller would drop the copy for a delayed retry.
-                return Some(if may_be_applied { AckOutcome::Done } else { reply });
+                return Some(if may_be_applied && reply == AckOutcome::Lost { AckOutcome::Done } else { reply });
             }
             // Also retry rejected calls. An operator can solve the problem, such as a dead letter destination
             // of the wrong type, and the message must not be lost.
@@ -102,7 +106,10 @@ async fn persist(subscription: &Subscription, message: &Incoming, sent: Sent<'_>
                 outage.record_failure(&error)
             }
         };
-        subscription.worker.leaving.run_until_cancelled(tokio::time::sleep(pause)).await?;
+        if subscription.worker.leaving.run_until_cancelled(tokio::time::sleep(pause)).await.is_none() {
+            subscription.worker.settlement_failed.store(true, Ordering::Release);
+            return None;
+        }
     }
 }
 
@@ -169,6 +176,7 @@ impl Settle for Subscription {
         match settling {
             AckOutcome::Done => record_settled(self, message, &disposition),
             AckOutcome::Lost => record_lost(self, message),
+            AckOutcome::Unreceived => give_up(self, message).await,
         }
         Ok(settling)
     }
