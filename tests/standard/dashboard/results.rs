@@ -33,6 +33,7 @@ async fn a_refused_form_is_open_with_its_values(w: &World) {
         for part in ["Nothing was changed: ", "value=\"abc\"", "value=\"a long story\"", button] {
             assert!(open_forms[0].contains(part), "{part} is not in {}", open_forms[0]);
         }
+        assert!(!page.html.contains("invalid digit"), "{button}");
     }
 }
 

@@ -1,6 +1,8 @@
 //! The fields of queries and forms: reads them, and writes links that have them.
 
+use std::any::Any;
 use std::fmt::Display;
+use std::num::{IntErrorKind, ParseIntError};
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -35,17 +37,17 @@ impl Fields {
         self.get(name).unwrap_or_default().trim()
     }
 
-    pub(super) fn required<T: FromStr<Err: Display>>(&self, name: &str) -> Result<T, HttpError> {
+    pub(super) fn required<T: FromStr<Err: Display + 'static>>(&self, name: &str) -> Result<T, HttpError> {
         parse(name, self.text(name))
     }
 
     /// Parses a field unless it is empty.
-    pub(super) fn optional<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Option<T>, HttpError> {
+    pub(super) fn optional<T: FromStr<Err: Display + 'static>>(&self, name: &str) -> Result<Option<T>, HttpError> {
         if self.text(name).is_empty() { Ok(None) } else { self.required(name).map(Some) }
     }
 
     /// Parses all fields with this name.
-    pub(super) fn all<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Vec<T>, HttpError> {
+    pub(super) fn all<T: FromStr<Err: Display + 'static>>(&self, name: &str) -> Result<Vec<T>, HttpError> {
         self.iter().filter(|(key, _)| *key == name).map(|(_, value)| parse(name, value)).collect()
     }
 
@@ -87,8 +89,11 @@ pub(super) fn split_link(text: &str) -> (&str, Fields) {
     if is_page { (page, Fields::read(query.as_bytes())) } else { ("overview", Fields::read(&[])) }
 }
 
-pub(super) fn parse<T: FromStr<Err: Display>>(name: &str, text: &str) -> Result<T, HttpError> {
-    text.parse().map_err(|error| HttpError::invalid(format!("{name}: {error}")))
+pub(super) fn parse<T: FromStr<Err: Display + 'static>>(name: &str, text: &str) -> Result<T, HttpError> {
+    text.parse().map_err(|error: T::Err| match (&error as &dyn Any).downcast_ref().map(ParseIntError::kind) {
+        Some(IntErrorKind::InvalidDigit) => HttpError::invalid(format!("{name}: enter a whole number, such as 10")),
+        _ => HttpError::invalid(format!("{name}: {error}")),
+    })
 }
 
 pub(super) fn parse_filter(text: &str) -> Result<TaskFilter, HttpError> {
