@@ -93,7 +93,7 @@ impl<'a> History<'a> {
             let all =
                 own.map(|point| Tally { attempts: point.outcomes.attempts(), failures: point.outcomes.failures() });
             let Tally { attempts, failures } = rule::sum(&Vec::from_iter(all));
-            failures < attempts.div_ceil(2)
+            failures.saturating_mul(2) < attempts
         };
         let named = |version: usize| self.overview.versions[version].clone();
         let suspect = version.map(named);

@@ -219,9 +219,9 @@ impl Investigation<'_> {
         let is_rate_limited = alike.kind == ErrorKind::RateLimited;
         let waiting = alike.tasks.iter().filter(|task| is_stuck(task) || is_rate_limited && !task.status.is_terminal());
         let since = match waiting.max_by_key(|task| (task.attempt, Reverse(task.status_since))) {
-            Some(task) if reads_record && !is_rate_limited => {
+            Some(task) if !is_rate_limited => {
                 // A record keeps only the latest attempts.
-                let record = self.client.get(&task.id).await?;
+                let record = if reads_record { self.client.get(&task.id).await? } else { None };
                 let first = record.iter().flat_map(|task| &task.attempts).rfind(|attempt| attempt.number == 1);
                 Some(first.map_or(task.enqueued_at, |first| first.ended_at))
             }

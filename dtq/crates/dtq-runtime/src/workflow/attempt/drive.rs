@@ -50,7 +50,8 @@ impl Attempt<'_> {
             let has_outcomes = self.wait_for_steps(pause, clock_is_set).await;
             let now = execution.journal.estimate_now(self.runtime.clock());
             // The store's clock may have been set back.
-            (checked_at, self.retry_began_at) = (checked_at.min(now), self.retry_began_at.min(Some(now)));
+            checked_at = checked_at.min(now);
+            self.retry_began_at = self.retry_began_at.map(|at| at.min(now));
             if is_permitted && has_outcomes && now.since(checked_at) >= RECHECK {
                 checked_at = now;
                 // The store would also refuse because of a cancellation, even one that came too late.

@@ -300,7 +300,7 @@ fn show_task_limits(session: &mut Session, queue: &QueueName, limits: &QueueLimi
         table.row([
             name_cell("task", &task.task),
             // The store counts the running tasks of a name only for its own concurrency limit.
-            number_cell("running", Cell::optional(task.concurrency().bound().and(Some(task.running)))),
+            number_cell("running", Cell::optional(task.concurrency().bound().map(|_| task.running))),
             number_cell("limit", task.concurrency()),
             number_cell("declared", Cell::optional(task.declared_concurrency)),
             number_cell("override", Cell::optional(task.concurrency_override)),
