@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dtq_core::internal::migrations;
 use dtq_core::internal::{boxed, failpoint};
 use dtq_core::store::{
     ImportOutcome, ImportProgress, ImportSource, MigrationOutcome, Result, SchemaState, ServerSchema, StoreError,
@@ -89,6 +90,9 @@ impl PostgresStore {
     /// Installs the tables for a call that has missed them. Only one call at a time does so. After a refusal, calls
     /// return the same error for [`PAUSE_AFTER_REFUSAL`].
     pub(crate) async fn install_on_first_use(&self, session: &Session) -> Result<()> {
+        if migrations::are_forbidden() {
+            return Err(StoreError::unusable(self.location.address.clone(), migrations::OUTDATED.into()));
+        }
         let mut refusal = self.refused_migration.lock().await;
         if let Some((at, error)) = &*refusal
             && at.elapsed() < PAUSE_AFTER_REFUSAL

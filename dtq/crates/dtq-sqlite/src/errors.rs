@@ -13,6 +13,8 @@ pub(crate) enum JobError {
     InvalidCursor(String),
     /// The database cannot be used. The text has the reason and the remedy.
     Unusable(String),
+    /// The file has an earlier format, and may not be migrated now.
+    Outdated,
     /// A fault of the network in a simulation.
     #[cfg(feature = "simulation")]
     Simulated(StoreError),
@@ -29,6 +31,7 @@ impl JobError {
             Self::Data(detail) => corrupt(operation, store, detail.clone()),
             Self::InvalidCursor(cursor) => StoreError::InvalidCursor(cursor.clone()),
             Self::Unusable(detail) => unusable(store, detail.clone()),
+            Self::Outdated => unusable(store, dtq_core::internal::migrations::OUTDATED.into()),
             #[cfg(feature = "simulation")]
             Self::Simulated(error) => error.clone(),
         }

@@ -30,7 +30,7 @@ use dtq_core::store::{Result, StoreKind, StoreLocation};
 use errors::{JobResult, unusable};
 pub use export::Export;
 pub use options::{SqliteOptions, Synchronous};
-pub use schema::is_outdated;
+pub use schema::is_outdated_and_in_use;
 use transaction::{Shared, Txn, View};
 
 /// A store that keeps tasks in a SQLite database. Clones share the same store; its threads end with the last clone.

@@ -37,7 +37,7 @@ pub enum Synchronous {
 ///
 /// # Migrations
 ///
-/// The first program that opens a file of an earlier format migrates it. The exceptions are `tasks --check`, and other
+/// The first call on a file of an earlier format migrates it. The exceptions are `tasks --check`, and other
 /// read-only commands while the file is in use, which ask for `store migrate` instead. The oldest format that dtq
 /// migrates is 15.
 ///

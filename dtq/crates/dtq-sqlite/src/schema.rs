@@ -60,13 +60,13 @@ fn refusal(version: i64) -> JobError {
     })
 }
 
-/// Returns true if opening a file would migrate it. With `only_if_in_use`, another process must also have it open.
-pub fn is_outdated(file: &Path, only_if_in_use: bool) -> bool {
+/// Returns true if a call would migrate a file that another process has open.
+pub fn is_outdated_and_in_use(file: &Path) -> bool {
     let check = || -> JobResult<bool> {
         let conn = Connection::open_with_flags(file, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
         let is_older = || Ok(stored_version(&conn)?.is_some_and(|found| (OLDEST_VERSION..VERSION).contains(&found)));
         // A newer program may migrate it during the wait for the lock.
-        if is_older()? && (!only_if_in_use || lock_out_others(&conn).is_err()) { is_older() } else { Ok(false) }
+        if is_older()? && lock_out_others(&conn).is_err() { is_older() } else { Ok(false) }
     };
     check().unwrap_or(false)
 }

@@ -13,6 +13,7 @@ pub mod faithful;
 mod futures;
 pub mod ids;
 pub mod labels;
+pub mod migrations;
 #[cfg(feature = "simulation")]
 pub mod simulation;
 #[cfg(not(feature = "simulation"))]

@@ -140,10 +140,6 @@ pub trait Store:
         None
     }
 
-    /// Makes later calls fail on data of an earlier format, in a store whose calls would migrate it. The others migrate
-    /// only when they are opened.
-    fn refuse_migrations(&self) {}
-
     /// Returns access to the store's tables, if they are in a database that an operator sets up.
     fn schema(&self) -> Option<&dyn ServerSchema> {
         None

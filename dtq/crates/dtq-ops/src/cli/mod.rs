@@ -174,11 +174,13 @@ fn run_program(program: Program<'_>, args: ProgramArgs, set_up: SetUpFn<'_>) -> 
         Command::Tasks(tasks) => {
             let store = store?;
             if tasks.check {
-                store.keep_format()?;
+                // The old programs must still start after the check, whatever the set-up function does.
+                dtq_core::internal::migrations::forbid();
             }
             with_app(&store, set_up, tasks.set_up, |registry| {
                 registry.check_configured_names().map_err(CliError::usage)?;
                 if tasks.check {
+                    store.check_exists()?;
                     with_session(program, &store, None, async |session| {
                         boxed_local(tasks.check(session, &registry)).await
                     })

@@ -1,5 +1,6 @@
 //! Finds the store that a command uses, and connects to it.
 
+use dtq_core::internal::migrations;
 use dtq_core::store::{SchemaState, ServerSchema, StoreError};
 use dtq_runtime::client::Client;
 use dtq_runtime::environment::connect;
@@ -52,7 +53,7 @@ impl StoreSettings {
         let Some(client) = self.postgres_client()? else {
             return match connect::missing_file(&url.value) {
                 Some(file) => Err(no_store(&file.display().to_string(), "")),
-                None if connect::is_outdated_file(&url.value, true) => Err(outdated()),
+                None if connect::is_outdated_file_in_use(&url.value) => Err(CliError::failure(migrations::OUTDATED)),
                 None => Ok(()),
             };
         };
@@ -60,23 +61,10 @@ impl StoreSettings {
             Some(Ok(SchemaState::Missing)) => {
                 Err(no_store(&client.store().location().address, ", or create its tables with `store migrate`"))
             }
-            Some(Ok(SchemaState::Outdated)) => Err(outdated()),
+            Some(Ok(SchemaState::Outdated)) => Err(CliError::failure(migrations::OUTDATED)),
             // The command itself reports a database that cannot be used.
             _ => Ok(()),
         }
-    }
-
-    /// Like [`check_exists`](Self::check_exists), for a check before a deployment. The old programs must still start
-    /// after it, so nothing in this process migrates the store, not even a file that is not in use.
-    pub(super) fn keep_format(&self) -> CliResult {
-        if connect::is_outdated_file(&self.url()?.value, false) {
-            return Err(outdated());
-        }
-        self.check_exists()?;
-        let client = self.client()?;
-        client.store().refuse_migrations();
-        client.set_for_process();
-        Ok(())
     }
 
     /// Returns the client that the program has set, or else a new one.
@@ -90,11 +78,4 @@ impl StoreSettings {
             error => CliError::usage(format!("url (from {source}): {error}")),
         })
     }
-}
-
-fn outdated() -> CliError {
-    CliError::failure(
-        "the store is older than this program: use the version that your workers run, or upgrade it, or a copy of it, \
-         with `store migrate`",
-    )
 }

@@ -1,9 +1,9 @@
 //! Sends the commands of operations to the server that has their keys.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use dtq_core::internal::migrations;
 use dtq_core::internal::{boxed, join_boxed};
 use dtq_core::store::{Result, StoreError};
 use futures_util::future::{BoxFuture, try_join_all};
@@ -24,7 +24,6 @@ pub(crate) struct Router {
     url: Url,
     settings: Settings,
     route: Route,
-    may_migrate: AtomicBool,
 }
 
 enum Route {
@@ -43,11 +42,7 @@ impl Router {
                 Route::Cluster(Box::new(Cluster::new(url.address.clone(), seeds, settings.clone())))
             }
         };
-        Arc::new(Self { url, settings, route, may_migrate: AtomicBool::new(true) })
-    }
-
-    pub(crate) fn refuse_migrations(&self) {
-        self.may_migrate.store(false, Ordering::Relaxed);
+        Arc::new(Self { url, settings, route })
     }
 
     pub(crate) fn url(&self) -> &Url {
@@ -85,7 +80,7 @@ impl Router {
     ) -> BoxFuture<'a, Result<Value>> {
         boxed(async move {
             match self.call_once(operation, function, call).await {
-                Err(StoreError::Refused { remedy: OLDER_FORMAT, .. }) if self.may_migrate.load(Ordering::Relaxed) => {
+                Err(StoreError::Refused { remedy: OLDER_FORMAT, .. }) if !migrations::are_forbidden() => {
                     boxed(self.migrate(root_of(call))).await?;
                     self.call_once(operation, function, call).await
                 }

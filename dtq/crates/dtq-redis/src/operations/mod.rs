@@ -59,10 +59,6 @@ impl Store for RedisStore {
         probe::now(self).await
     }
 
-    fn refuse_migrations(&self) {
-        self.router.refuse_migrations();
-    }
-
     #[cfg(feature = "subscribers")]
     fn broker(&self) -> Option<Arc<dyn dtq_core::store::messages::Broker>> {
         Some(Arc::new(super::messages::RedisBroker::on(self.router.only_server()?.clone())))

@@ -146,12 +146,11 @@ pub fn missing_file(url: &str) -> Option<&Path> {
     sqlite_file(url).filter(|file| !file.exists())
 }
 
-/// Returns true if connecting to a SQLite URL would migrate its file. With `only_if_in_use`, another process must also
-/// have it open.
+/// Returns true if a call would migrate the file of a SQLite URL while another process has it open.
 #[cfg_attr(not(feature = "sqlite"), allow(unused_variables, reason = "no file can be opened"))]
-pub fn is_outdated_file(url: &str, only_if_in_use: bool) -> bool {
+pub fn is_outdated_file_in_use(url: &str) -> bool {
     #[cfg(feature = "sqlite")]
-    return sqlite_file(url).is_some_and(|file| dtq_sqlite::is_outdated(file, only_if_in_use));
+    return sqlite_file(url).is_some_and(dtq_sqlite::is_outdated_and_in_use);
     #[cfg(not(feature = "sqlite"))]
     false
 }

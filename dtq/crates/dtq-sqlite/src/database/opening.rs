@@ -12,8 +12,8 @@ use crate::errors::{JobError, JobResult, to_open_error};
 /// Opens a connection. The argument is the maximum wait for a lock.
 type Open = Box<dyn Fn(Duration) -> JobResult<Connection> + Send>;
 
-/// A connection for one thread. It is open already, unless the file was locked or the disk was full. In that case the
-/// thread's first call opens it.
+/// A connection for one thread. It is open already, unless the file was locked or needed a migration, or the disk was
+/// full. In that case the thread's first call opens it.
 pub(crate) struct Opening {
     open: Open,
     conn: Option<Connection>,
@@ -28,6 +28,7 @@ impl Opening {
     pub(crate) fn begin(store: &str, busy_timeout: Duration, open: Open) -> Result<Self, StoreError> {
         let conn = match open(Duration::ZERO) {
             Ok(conn) => Some(conn),
+            Err(JobError::Outdated) => None,
             Err(fault) => match to_open_error(&fault, store) {
                 error if error.is_transient() => None,
                 error => return Err(error),
@@ -53,7 +54,7 @@ impl Opening {
             let call = calls.recv().ok()?;
             let opened = match self.conn.take() {
                 Some(conn) => Ok(conn),
-                None => (self.open)(self.busy_timeout),
+                None => (self.open)(self.busy_timeout.max(Duration::from_millis(1))),
             };
             // From here on, this thread uses the connection.
             locks::wait_up_to(self.busy_timeout);

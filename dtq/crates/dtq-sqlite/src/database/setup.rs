@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use dtq_core::internal::lock;
+use dtq_core::internal::{lock, migrations};
 use rusqlite::config::DbConfig;
 use rusqlite::{ErrorCode, MAIN_DB, OpenFlags};
 
@@ -28,7 +28,7 @@ const MIGRATION_TIME: Duration = Duration::from_secs(600);
 /// Opens the connection that writes, and creates or migrates the file. If it has the current format, opening does not
 /// wait for another process's write lock.
 ///
-/// `limit` is the maximum wait for a lock while opening.
+/// `limit` is the maximum wait for a lock while opening. With zero, an earlier format is an error.
 pub(crate) fn writer(location: &Location, options: &SqliteOptions, limit: Duration) -> JobResult<Connection> {
     locks::wait_up_to(limit);
     #[allow(unused_mut, reason = "only newer versions of rusqlite need it")]
@@ -68,7 +68,10 @@ pub(crate) fn writer(location: &Location, options: &SqliteOptions, limit: Durati
     }
     conn.pragma_update(None, "synchronous", synchronous_pragma(options.synchronous))?;
     if version != Some(schema::VERSION) {
-        if version.is_some() && !limit.is_zero() {
+        if version.is_some() {
+            if limit.is_zero() || migrations::are_forbidden() {
+                return Err(JobError::Outdated);
+            }
             locks::wait_up_to(limit.max(MIGRATION_TIME));
         }
         schema::install(&conn)?;
