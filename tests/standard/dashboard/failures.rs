@@ -290,8 +290,8 @@ async fn a_stranded_task_is_found_behind_many_later_errors(w: &World) {
     for (one, other) in words.iter().flat_map(|one| words.map(|other| (one, other))) {
         fail_many(w, 2, || task(&format!("{one}_{other}")), &format!("{one} is not {other}")).await;
     }
-    let report = ProgramFixture::new(w).dtq(&["doctor"]);
-    assert!(report.out.contains("the ledger is locked"), "{report:?}");
+    assert_eq!(tasks_in_state(w, "failing").await, 1);
+    open(w, "/api/v1/doctor").await.shows("the ledger is locked");
 }
 
 async fn a_pause_asks_for_a_rollback_only_until_it_is_done(w: &World) {

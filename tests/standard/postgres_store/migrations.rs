@@ -85,7 +85,7 @@ async fn an_upgrade_fails_no_call_and_migrate_restores_what_was_dropped() {
     let upgrade = tokio::task::spawn_blocking(move || {
         SqlSession::open(&owner.url.replace("response_timeout=60s", "")).run(&script)
     });
-    for number in 10.. {
+    for number in 100.. {
         let is_last = upgrade.is_finished();
         assert_eq!(add_and_run(&shop, number).await, KINDS.len());
         if is_last {

@@ -133,8 +133,8 @@ pub(super) async fn run(
     // between, it is processed twice.
     let no_commands = &[];
     match fenced(connections, fence, no_commands).await? {
-        other => Ok(other),
         AckOutcome::Done => run_in_order(connections, commands, applied).await,
+        other => Ok(other),
     }
 }
 
