@@ -94,7 +94,7 @@ async fn channel_messages_that_a_shutdown_leaves_unfinished_become_dead_letters(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn channel_retry_that_nobody_receives_becomes_a_dead_letter() {
+async fn channel_retry_that_waits_at_a_shutdown_becomes_a_dead_letter() {
     for (form, command) in [(SubscriptionForm::Channel, "PUBLISH"), (SubscriptionForm::Sharded, "SPUBLISH")] {
         let fixture = SubscriberFixture::new();
         let late = Backoff::Fixed(Duration::from_hours(1));
@@ -102,7 +102,7 @@ async fn channel_retry_that_nobody_receives_becomes_a_dead_letter() {
         publish(&fixture.server, command, KEY, "error");
         fixture.counts(&worker, |stats| stats.retried, 1).await;
         assert!(worker.stop().await.drained);
-        assert!(fixture.list("{orders}:dead").concat().contains("its retry has found no subscriber"));
+        assert!(fixture.list("{orders}:dead").concat().contains("its worker has stopped"));
     }
 }
 

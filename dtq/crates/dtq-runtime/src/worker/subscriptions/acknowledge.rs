@@ -16,12 +16,20 @@ use super::subscription::Subscription;
 use crate::subscriber::Settle;
 use crate::worker::health::subscriber_stats::SubscriberStats;
 
+const STOPPED: &str = "its worker has stopped";
+const UNRECEIVED: &str = "its retry has found no subscriber";
+
+/// Returns true if a copy would not come back to this worker. Other listeners of the channel may not be workers.
+fn has_left_channel(subscription: &Subscription) -> bool {
+    subscription.def().form.is_channel() && subscription.worker.stopping.is_cancelled()
+}
+
 /// Settles a message. Retries until the server applies it or the worker has stopped.
-pub(crate) async fn settle(subscription: &Arc<Subscription>, message: &Incoming, mut disposition: Disposition) {
+pub(crate) async fn settle(subscription: &Arc<Subscription>, message: &Incoming, disposition: Disposition) {
     let def = subscription.def();
-    // A channel cannot take a message back: a copy would also reach the subscribers that have handled it.
-    if disposition == Disposition::Release && def.form.is_channel() {
-        disposition = Disposition::Dead { kind: ErrorKind::Cancelled, reason: "its worker has stopped".into() };
+    let returns = matches!(disposition, Disposition::Release | Disposition::Retry | Disposition::Later { .. });
+    if returns && has_left_channel(subscription) {
+        return give_up(subscription, message, STOPPED).await;
     }
     if disposition == Disposition::Release && subscription.worker.stopping.is_cancelled() {
         // Otherwise a pending read of this worker could receive the message again.
@@ -42,7 +50,7 @@ pub(crate) async fn settle(subscription: &Arc<Subscription>, message: &Incoming,
             record_lost(subscription, message);
             return;
         }
-        Some(AckOutcome::Unreceived) => return give_up(subscription, message).await,
+        Some(AckOutcome::Unreceived) => return give_up(subscription, message, UNRECEIVED).await,
         None => return,
     }
 
@@ -56,21 +64,24 @@ pub(super) async fn release_suspect(subscription: &Subscription, message: &Incom
     persist(subscription, message, Sent::Settlement(&Disposition::Release)).await;
 }
 
-/// Turns a message into a dead letter, because nobody has received its retry.
-async fn give_up(subscription: &Subscription, message: &Incoming) {
-    let dead = Disposition::Dead { kind: ErrorKind::Retry, reason: "its retry has found no subscriber".into() };
+/// Turns a message into a dead letter, because its channel cannot deliver it again.
+async fn give_up(subscription: &Subscription, message: &Incoming, reason: &str) {
+    let dead = Disposition::Dead { kind: ErrorKind::Cancelled, reason: reason.into() };
     if persist(subscription, message, Sent::Settlement(&dead)).await.is_some() {
         record_settled(subscription, message, &dead);
     }
 }
 
-/// Keeps a copy until its delay is over. If the worker stops first, the copy is sent early rather than lost.
+/// Keeps a copy until its delay is over. If the worker stops first, the copy is sent early, or becomes a
+/// dead letter if it is for a channel.
 fn keep_copy(subscription: Arc<Subscription>, message: Incoming, delay: Duration, counted: bool) {
     let tracker = subscription.worker.tracker.clone();
     tracker.spawn(in_process(boxed(async move {
         subscription.reader_stopped.run_until_cancelled(tokio::time::sleep(delay)).await;
-        if persist(&subscription, &message, Sent::Copy { counted }).await == Some(AckOutcome::Unreceived) {
-            give_up(&subscription, &message).await;
+        if has_left_channel(&subscription) {
+            give_up(&subscription, &message, STOPPED).await;
+        } else if persist(&subscription, &message, Sent::Copy { counted }).await == Some(AckOutcome::Unreceived) {
+            give_up(&subscription, &message, UNRECEIVED).await;
         }
     })));
 }
@@ -176,7 +187,7 @@ impl Settle for Subscription {
         match settling {
             AckOutcome::Done => record_settled(self, message, &disposition),
             AckOutcome::Lost => record_lost(self, message),
-            AckOutcome::Unreceived => give_up(self, message).await,
+            AckOutcome::Unreceived => give_up(self, message, UNRECEIVED).await,
         }
         Ok(settling)
     }
