@@ -73,6 +73,14 @@ async fn run_next_runs_one_step_at_a_time(t: &TestApp) {
     assert_eq!(doubled_one_at_a_time(t).await, [0, 2, 4]);
 }
 
+#[dtq::test]
+async fn run_next_reports_the_end_of_a_workflow_after_its_last_step(t: &TestApp) {
+    doubles_all::enqueue(1).await.unwrap();
+    assert_eq!(t.run_next().await.unwrap().task, "doubles");
+    assert_eq!(t.run_next().await.unwrap().result::<usize>(), 1);
+    assert!(t.run_next().await.is_none());
+}
+
 async fn doubled_one_at_a_time(t: &TestApp) -> Vec<u32> {
     let mut results = Vec::new();
     while let Some(attempt) = t.run_next().await {

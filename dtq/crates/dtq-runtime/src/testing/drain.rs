@@ -58,7 +58,8 @@ impl TestApp {
     /// Runs one attempt of the next ready task or inline step, and returns its report. Returns `None` if none is ready.
     ///
     /// Queues are served in the order of their names. Within a queue, tasks run in the order in which a worker claims
-    /// them, and then the workflows that can resume. A batch function gets only this one task.
+    /// them, and then the workflows that can resume. A batch function gets only this one task. A workflow that ends
+    /// right after an inline step is reported by the next call.
     ///
     /// ```standalone_crate
     /// # use dtq::prelude::*;
@@ -79,8 +80,16 @@ impl TestApp {
     #[track_caller]
     pub fn run_next(&self) -> impl Future<Output = Option<AttemptReport>> + '_ {
         let run = self.run_tasks(Amount::One, DRAIN_TIMEOUT, Location::caller());
-        // Attempt 0 stands for a task that ended without running.
-        async { run.await.ran.into_iter().find(|report| report.attempt > 0) }
+        async {
+            if let Some(ended) = lock(&self.unreported).take() {
+                return Some(ended);
+            }
+            // Attempt 0 stands for a task that ended without running.
+            let mut ran = run.await.ran.into_iter().filter(|report| report.attempt > 0);
+            let first = ran.next();
+            *lock(&self.unreported) = ran.next_back().filter(|workflow| workflow.status.is_terminal());
+            first
+        }
     }
 
     /// Runs all ready tasks, advances the clock to the next delayed task or retry, and repeats this until no task is
@@ -150,6 +159,7 @@ impl TestApp {
     }
 
     async fn run_ready_tasks(&self, amount: Amount, limit: Duration, caller: Caller) -> DrainReport {
+        *lock(&self.unreported) = None;
         let began = Instant::now();
         let states = self.app().states();
         let mut worker = self.worker(amount, caller);

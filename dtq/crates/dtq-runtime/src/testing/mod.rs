@@ -147,6 +147,8 @@ pub struct TestApp {
     /// True if a task was enqueued through an outbox since the last relay.
     needs_relay: Arc<AtomicBool>,
     schedules: Schedules,
+    /// The end of a workflow whose last inline step [`Self::run_next`] has just reported.
+    unreported: Mutex<Option<AttemptReport>>,
     /// Locked while tasks are claimed and leases are renewed. The clock advances only before or after that, so that
     /// expired leases are detected.
     clock_lock: Arc<tokio::sync::Mutex<()>>,
@@ -186,6 +188,7 @@ impl TestApp {
             call_log,
             needs_relay,
             schedules: Schedules::default(),
+            unreported: Mutex::default(),
             clock_lock: Arc::default(),
             #[cfg(feature = "test-util")]
             run: None,
