@@ -22,7 +22,7 @@ pub const MAX_KEY_LEN: usize = 512;
 /// # Comparing arguments
 /// Arguments are compared by value, and a `null` field equals a missing one. Secrets and metadata are ignored. The
 /// order of an array matters. A Rust call sorts a `HashSet` by the JSON text of its items, so equal sets are equal.
-/// Callers in other languages must use that order too.
+/// Callers that pass JSON must use that order too.
 ///
 /// # Calls without a caller
 /// A row of an outbox, a call whose transaction has committed, and a workflow's detached task have no caller left that

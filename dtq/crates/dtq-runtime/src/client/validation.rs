@@ -185,10 +185,7 @@ fn order_conflict(task: &NewTask) -> Option<(&'static str, &'static str)> {
     if task.group.is_none() {
         Some(("ordered", "tasks are ordered within a group: give the task a group"))
     } else if task.merge_key().is_some() {
-        Some((
-            "unique",
-            "an ordered task cannot be changed by a later call: set `unique_mode` to skip calls until it has finished",
-        ))
+        Some(("unique", "an ordered task cannot be changed by a later call: set `unique_mode` to `until_finished`"))
     } else if task.delay != Delay::None {
         Some(("delay", "a delayed task would block its whole ordered group: delay another task that enqueues this one"))
     } else if on_dead_letter == OnDeadLetter::Hold && !task.policy.dead_letter {
