@@ -1,7 +1,7 @@
 //! Batches concurrent calls with one item each: calls made while another call is in flight share the next round trip.
 //!
 //! The first call is sent at once by its own caller, so a lone call needs no timer and no Tokio task. If a second call
-//! arrives meanwhile, it spawns a [`Sender`], which sends one batch after the other until no call is pending.
+//! arrives meanwhile, it spawns a `Sender`, which sends one batch after the other until no call is pending.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
