@@ -37,6 +37,30 @@ async fn a_step_waits_for_the_owner_of_its_key_and_never_cancels_it(w: &World) {
     worker.stop().await;
 }
 
+#[dtq::task(idempotency_key = "{user}")]
+async fn flow_monthly(flow: &Flow, user: u64, month: u32) -> u32 {
+    if month < 3 {
+        return flow.continue_as_new(flow_monthly::enqueue(user, month + 1)).await;
+    }
+    flow.signal(GO).await;
+    month
+}
+
+async fn a_workflow_that_has_continued_as_new_still_knows_its_call(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let call = |month| flow_monthly::enqueue(7, month).on(&fixture.client);
+    let handle = call(1).await.unwrap();
+    waits_for(&handle, "go").await;
+    assert!(matches!(call(1).await, Err(dtq::EnqueueError::InProgress { .. })));
+    assert!(matches!(call(3).await, Err(dtq::EnqueueError::OtherArguments { .. })));
+
+    handle.signal(GO, ()).await.unwrap();
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), 3);
+    assert!(call(1).await.unwrap().is_duplicate());
+    worker.stop().await;
+}
+
 async fn a_step_does_not_revive_a_cancelled_task(w: &World) {
     let fixture = WorkerFixture::new(w);
     let owner = step_pay::enqueue(18).on(&fixture.client).await.unwrap();
@@ -207,6 +231,7 @@ on_all_stores! {
     a_step_that_another_task_has_done_ends_as_that_task_did,
     a_step_waits_for_the_owner_of_its_key_and_never_cancels_it,
     a_step_does_not_revive_a_cancelled_task,
+    a_workflow_that_has_continued_as_new_still_knows_its_call,
     the_keys_of_different_tasks_do_not_meet,
     equal_keys_in_one_step_share_the_result,
     a_step_never_gets_the_result_for_other_arguments,

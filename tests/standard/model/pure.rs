@@ -43,6 +43,8 @@ pub(super) struct Task {
     pub(super) result: bool,
     /// The number in its arguments.
     pub(super) payload: usize,
+    /// True if it has continued as new. Calls are still compared with `payload`.
+    pub(super) has_continued: bool,
     /// Its place among the tasks that were ready when they were enqueued. The order of others is not defined.
     pub(super) place: Option<u64>,
     /// The lease whose settlement was the latest change of the task.
@@ -185,6 +187,7 @@ impl Model {
             cancel_requested: false,
             result: false,
             payload: new.payload(number),
+            has_continued: false,
             place: ready.then_some(self.made),
             settled_by: None,
             lives: (0, 0),
@@ -408,7 +411,7 @@ impl SeenTask {
             result: task.result.then(|| RESULT.to_owned()),
             cancel_requested: task.cancel_requested && !task.status.is_terminal(),
             priority: task.new.priority,
-            payload: task.payload.to_string(),
+            payload: if task.has_continued { super::operations::COMMON_ARGUMENTS } else { task.payload }.to_string(),
             lives: task.lives,
             discarded: task.discarded,
             waits: task.suspended || task.status == Status::Waiting && !task.has_started(),

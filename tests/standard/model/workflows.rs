@@ -5,7 +5,7 @@ use dtq::types::Status;
 use dtq::types::event::EventKind;
 
 use super::answers::{Answer, Call, Entry, REFUSED, RESULT, Reply, SeenHistory, WITHDRAWN};
-use super::operations::{COMMON_ARGUMENTS, ClaimRequest, New, Ticks};
+use super::operations::{ClaimRequest, New, Ticks};
 use super::pure::{Model, Task};
 
 /// The state of a task that has a history.
@@ -102,7 +102,7 @@ impl Model {
     /// Replaces the history and the arguments of a workflow, and keeps its signals.
     pub(super) fn continue_as_new(&mut self, grant: usize) -> Option<Vec<usize>> {
         let workflow = self.advance(grant)?;
-        self.task(workflow).payload = COMMON_ARGUMENTS;
+        self.task(workflow).has_continued = true;
         let entries = &mut self.flow_mut(workflow).entries;
         entries.retain(|entry| *entry == Entry::Signal);
         entries.insert(0, Entry::Worker);

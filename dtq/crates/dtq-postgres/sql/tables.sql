@@ -159,7 +159,7 @@ CREATE TABLE IF NOT EXISTS tasks (
     ttl_ms           bigint,
     key_retention_ms bigint,
     unique_period_ms bigint,
-    payload_hash     bigint,  -- of a task with a key, without its secrets
+    payload_hash     bigint,  -- of the call of a task with a key, without its secrets
     dead_letter      boolean NOT NULL,
     workflow         boolean NOT NULL,
 

@@ -111,7 +111,8 @@ SELECT seq AS id, queue,
             'number', number, 'kind', kind, 'message', message, 'started_at', started_at, 'ended_at', ended_at,
             'worker', worker, 'superseded_by', superseded_by)), '[]')
         FROM attempts WHERE task = derived.seq) AS "failures:json",
-       payload, payload AS "payload_hash:hash", payload AS "has_secrets:secrets", result
+       payload, coalesce((SELECT first_call FROM workflows WHERE task = derived.seq), payload) AS "payload_hash:hash",
+       payload AS "has_secrets:secrets", result
 FROM derived;
 
 -- name: reports

@@ -234,8 +234,9 @@ CREATE TABLE workflows (
     unreadable INTEGER NOT NULL DEFAULT 0, -- 1: it has signals that a worker could not read
     closed     INTEGER NOT NULL DEFAULT 0, -- 1: it refuses signals
     waits      TEXT,                       -- while it is suspended: what it waits for
-    timer      INTEGER                     -- its due time, if it has started and has one. It is 0 if the workflow is
+    timer      INTEGER,                    -- its due time, if it has started and has one. It is 0 if the workflow is
                                            -- due and its cancellation was requested, because a pause does not stop it.
+    first_call BLOB                        -- if it has continued as new: the `pruned_payload` of its call
 ) STRICT;
 CREATE INDEX workflows_by_timer ON workflows (queue, timer, task) WHERE timer IS NOT NULL;
 CREATE INDEX workflows_with_unreadable ON workflows (queue) WHERE unreadable = 1;

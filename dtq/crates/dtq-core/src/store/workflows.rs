@@ -332,7 +332,7 @@ pub struct AdvanceRequest {
 pub struct Replacement {
     /// The entries to carry over, such as unread signals.
     pub kept: Vec<(Timestamp, HistoryEntry)>,
-    /// New arguments of the workflow.
+    /// New arguments of the workflow. A call with its key is still compared with those that it was called with.
     pub payload: Option<Bytes>,
 }
 

@@ -259,9 +259,7 @@ BEGIN
     IF _request ? 'replacement_times' THEN
         PERFORM replace_history(_task.id, (_request #> '{read,position}')::int, _entry || _rest,
                                 _request -> 'replacement_times');
-        UPDATE tasks
-        SET payload = _arguments, payload_hash = (_request -> 'payload_hash')::bigint,
-            has_secrets = (_request -> 'has_secrets')::boolean
+        UPDATE tasks SET payload = _arguments, has_secrets = (_request -> 'has_secrets')::boolean
         WHERE id = _task.id AND _arguments IS NOT NULL;
     ELSE
         PERFORM append_entries(ARRAY[_task.id], ARRAY[convert_from(_entry, 'UTF8')]);

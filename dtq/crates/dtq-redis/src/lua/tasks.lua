@@ -282,7 +282,9 @@ end
 -- damaged record may have had any arguments.
 function tasks.has_payload(task, payload, options)
   if task.record.damaged then return true end
-  if task.payload == payload then return true end
+  -- A workflow may have continued as new, and only its hash still stands for its call.
+  local may_have_continued = task.options.payload_hash and tasks.is_started_workflow(task)
+  if task.payload == payload and not may_have_continued then return true end
   return options.payload_hash ~= nil and options.payload_hash == task.options.payload_hash
 end
 

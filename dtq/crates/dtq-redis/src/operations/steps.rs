@@ -103,7 +103,6 @@ fn attach_replacement(request: &mut Request, Replacement { kept, payload }: Repl
         kept.iter().map(|(at, entry)| json!({ "time": at.as_millis(), "entry": request.attach(encode_entry(entry)) }));
     json!({
         "kept": Value::from_iter(kept),
-        "payload_hash": payload.as_deref().map(task_format::payload_hash),
         "payload": payload.map(|payload| request.attach(payload)),
     })
 }

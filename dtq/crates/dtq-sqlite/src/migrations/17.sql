@@ -26,3 +26,5 @@ UPDATE group_order SET is_key = 1, name = rtrim(name, '/') WHERE name LIKE '%/';
 UPDATE latest_calls SET name = rtrim(name, '/');
 CREATE INDEX group_order_by_position ON group_order (queue, is_key, name, grp, position) WHERE position IS NOT NULL;
 CREATE INDEX group_order_by_key ON group_order (grp) WHERE is_key = 1;
+
+ALTER TABLE workflows ADD first_call BLOB;

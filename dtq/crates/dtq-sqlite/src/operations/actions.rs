@@ -281,6 +281,7 @@ pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]
     txn.conn.execute(sql, params)?;
     if let Some(payload) = payload {
         txn.set_payload(head.seq, payload)?;
+        txn.conn.execute("UPDATE workflows SET first_call = NULL WHERE task = ?1", [head.seq])?;
     }
     if restart || payload.is_some() {
         txn.drop_checkpoint(head)?;

@@ -69,7 +69,7 @@ fn prunable_size(txn: &QueueTxn<'_>, head: &Head, end: &TaskEnd<'_>) -> JobResul
 fn prune(txn: &mut QueueTxn<'_>, records: Vec<Head>) -> JobResult<()> {
     for head in records {
         if head.keyed {
-            let payload = pruned_payload(&txn.arguments_of(&head)?);
+            let payload = txn.pruned_call(head.seq)?;
             let sql = "UPDATE tasks SET payload = ?2, result = iif(length(result) > ?3, ?4, result), prunable = ?5
                        WHERE seq = ?1";
             txn.conn.execute(sql, params![head.seq, payload, SMALL_PAYLOAD, PRUNED_RESULT, NOT_PRUNABLE])?;
@@ -84,6 +84,11 @@ fn prune(txn: &mut QueueTxn<'_>, records: Vec<Head>) -> JobResult<()> {
 /// Returns what replaces a payload that is pruned: a JSON string with its hash. Equal arguments have the same one.
 pub(super) fn pruned_payload(payload: &[u8]) -> Vec<u8> {
     format!("{PRUNED}{:016x}\"", payload_hash(payload)).into_bytes()
+}
+
+/// Like [`pruned_payload`], for a payload that may be pruned already.
+pub(super) fn as_pruned(payload: &[u8]) -> Vec<u8> {
+    if hash_of_pruned(payload).is_some() { payload.to_vec() } else { pruned_payload(payload) }
 }
 
 /// Returns the hash in a [`pruned_payload`].

@@ -8,7 +8,7 @@ use dtq_core::types::{Attempt, ErrorKind, EventKind, Failure, Lease, Policy, Sta
 use rusqlite::params;
 
 use super::listing::last_failure;
-use super::pruning::pruned_payload;
+use super::pruning::{as_pruned, pruned_payload};
 use super::{enqueue, kept_steps, schedule_runs, workers};
 use crate::database::columns::update_row;
 use crate::errors::JobResult;
@@ -359,11 +359,18 @@ impl QueueTxn<'_> {
 
     /// Returns true if the task has other arguments, or had them before it was pruned. They are compared by their hash.
     pub(super) fn differs(&self, id: LocalId, payload: &[u8]) -> JobResult<bool> {
-        let sql = "SELECT payload FROM tasks WHERE seq = ?1 AND payload <> ?2";
-        let other: Option<Bytes> = self.conn.query_optional(sql, params![id.seq, payload], |row| row.get(0))?;
-        let Some(other) = other else { return Ok(false) };
-        let hashed = pruned_payload(payload);
-        Ok(other != hashed && pruned_payload(&other) != hashed)
+        Ok(self.call_of(id.seq)?.is_some_and(|call| call != payload && as_pruned(&call) != pruned_payload(payload)))
+    }
+
+    /// Returns the [`pruned_payload`] of the arguments with which a task was called.
+    pub(super) fn pruned_call(&self, seq: i64) -> JobResult<Vec<u8>> {
+        Ok(as_pruned(&self.call_of(seq)?.unwrap_or_default()))
+    }
+
+    /// Returns those arguments, or their [`pruned_payload`].
+    fn call_of(&self, seq: i64) -> JobResult<Option<Bytes>> {
+        let sql = "SELECT coalesce(first_call, payload) FROM tasks LEFT JOIN workflows ON task = seq WHERE seq = ?1";
+        self.conn.query_optional(sql, [seq], |row| row.get(0))
     }
 
     /// Sets the due time of a task that keeps its status.

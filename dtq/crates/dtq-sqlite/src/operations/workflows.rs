@@ -242,6 +242,8 @@ impl QueueTxn<'_> {
 
         self.clear_flags(workflow, TaskFlags::COMMITTED)?;
         if let Some(payload) = &new.payload {
+            let sql = "UPDATE workflows SET first_call = ?2 WHERE task = ?1";
+            self.conn.execute(sql, params![workflow, self.pruned_call(workflow)?])?;
             self.set_payload(workflow, payload)?;
         }
         Ok(())

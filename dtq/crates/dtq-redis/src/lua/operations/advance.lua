@@ -4,7 +4,7 @@
 --          (attached)
 --          cursor        `{ position, fingerprint }`
 --          steps         a list of `{ queue, task }`
---          replacement   instead of steps: `{ payload (attached), payload_hash, kept }`
+--          replacement   instead of steps: `{ payload (attached), kept }`
 --                        `kept` is a list of `{ time, entry (attached) }`.
 -- Reply    is_applied
 
@@ -58,7 +58,6 @@ local function replace(q, task, request, attachments)
   for _, text in ipairs(later) do workflows.push(q, task.id, text) end
   if not new.payload then return end
 
-  task.record.payload_hash = new.payload_hash
   task.new_payload = attachments[new.payload]
   tasks.update(q, task)
 end
