@@ -52,8 +52,8 @@ async fn a_workflow_that_has_continued_as_new_still_knows_its_call(w: &World) {
     let call = |month| flow_monthly::enqueue(7, month).on(&fixture.client);
     let handle = call(1).await.unwrap();
     waits_for(&handle, "go").await;
-    assert!(matches!(call(1).await, Err(dtq::EnqueueError::InProgress { .. })));
-    assert!(matches!(call(3).await, Err(dtq::EnqueueError::OtherArguments { .. })));
+    assert!(matches!(call(1).await, Err(EnqueueError::InProgress { .. })));
+    assert!(matches!(call(3).await, Err(EnqueueError::OtherArguments { .. })));
 
     handle.signal(GO, ()).await.unwrap();
     assert_eq!(handle.result(TIMEOUT).await.unwrap(), 3);
