@@ -150,6 +150,16 @@ fn a_check_before_a_deployment_migrates_no_store() {
 }
 
 #[test]
+fn a_check_with_a_set_up_function_creates_no_store() {
+    let site = Site::recorded(Kind::Sqlite, OLDEST);
+    let typo = site.path("typo.db");
+    let mut check = site.command(&todays_program(), None);
+    check.env("DTQ_URL", format!("sqlite:{}", typo.display())).args(["tasks", "--check", "--set-up"]);
+    assert_refused(&site, &mut check, "there is no store");
+    assert!(!typo.exists());
+}
+
+#[test]
 fn on_postgres_a_role_without_the_right_names_the_command() {
     for commit in recorded_commits() {
         let site = Site::recorded(Kind::Postgres, &commit);

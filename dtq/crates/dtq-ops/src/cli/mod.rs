@@ -176,11 +176,11 @@ fn run_program(program: Program<'_>, args: ProgramArgs, set_up: SetUpFn<'_>) -> 
             if tasks.check {
                 // The old programs must still start after the check, whatever the set-up function does.
                 dtq_core::internal::migrations::forbid();
+                store.check_exists()?;
             }
             with_app(&store, set_up, tasks.set_up, |registry| {
                 registry.check_configured_names().map_err(CliError::usage)?;
                 if tasks.check {
-                    store.check_exists()?;
                     with_session(program, &store, None, async |session| {
                         boxed_local(tasks.check(session, &registry)).await
                     })
