@@ -16,12 +16,14 @@ use super::subscription::Subscription;
 use crate::subscriber::Settle;
 use crate::worker::health::subscriber_stats::SubscriberStats;
 
-const STOPPED: &str = "its worker has stopped";
-const UNRECEIVED: &str = "its retry has found no subscriber";
+const STOPPED: (ErrorKind, &str) = (ErrorKind::Cancelled, "its worker has stopped");
+const UNRECEIVED: (ErrorKind, &str) = (ErrorKind::Retry, "its retry has found no subscriber");
 
-/// Returns true if a copy would not come back to this worker. Other listeners of the channel may not be workers.
+/// Returns true if a dead letter is safer than a copy: this worker has left the channel, and its other listeners may
+/// not be workers.
 fn has_left_channel(subscription: &Subscription) -> bool {
-    subscription.def().form.is_channel() && subscription.worker.stopping.is_cancelled()
+    let def = subscription.def();
+    def.form.is_channel() && def.keeps_dead_letters && subscription.worker.stopping.is_cancelled()
 }
 
 /// Settles a message. Retries until the server applies it or the worker has stopped.
@@ -65,8 +67,8 @@ pub(super) async fn release_suspect(subscription: &Subscription, message: &Incom
 }
 
 /// Turns a message into a dead letter, because its channel cannot deliver it again.
-async fn give_up(subscription: &Subscription, message: &Incoming, reason: &str) {
-    let dead = Disposition::Dead { kind: ErrorKind::Cancelled, reason: reason.into() };
+async fn give_up(subscription: &Subscription, message: &Incoming, (kind, reason): (ErrorKind, &str)) {
+    let dead = Disposition::Dead { kind, reason: reason.into() };
     if persist(subscription, message, Sent::Settlement(&dead)).await.is_some() {
         record_settled(subscription, message, &dead);
     }
