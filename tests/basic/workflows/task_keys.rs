@@ -58,6 +58,13 @@ async fn a_workflow_that_has_continued_as_new_still_knows_its_call(w: &World) {
     handle.signal(GO, ()).await.unwrap();
     assert_eq!(handle.result(TIMEOUT).await.unwrap(), 3);
     assert!(call(1).await.unwrap().is_duplicate());
+
+    let repeat = || flow_monthly::enqueue(8, 1).on(&fixture.client);
+    let cancelled = repeat().await.unwrap();
+    waits_for(&cancelled, "go").await;
+    cancelled.cancel("").await.unwrap();
+    fixture.reaches(&cancelled, Status::Cancelled).await;
+    assert!(matches!(repeat().await, Err(EnqueueError::NotSucceeded { other_arguments: false, .. })));
     worker.stop().await;
 }
 

@@ -24,6 +24,8 @@ pub const MAX_KEY_LEN: usize = 512;
 /// order of an array matters. A Rust call sorts a `HashSet` by the JSON text of its items, so equal sets are equal.
 /// Callers that pass JSON must use that order too.
 ///
+/// A workflow that has continued as new is compared by its first arguments, unless a requeue has given it others.
+///
 /// # Calls without a caller
 /// A row of an outbox, a call whose transaction has committed, and a workflow's detached task have no caller left that
 /// could get an error. If the key's task has other arguments or has ended without success, such a call becomes a dead

@@ -6,8 +6,6 @@
 
 use std::time::Duration;
 
-use dtq_core::internal::canonical::payload_hash;
-use dtq_core::store::StoreError;
 use dtq_core::types::{Idempotency, NewTask, TaskId, WorkerInfo};
 use dtq_runtime::admin::enqueue_by_name::unknown_task_hint;
 use dtq_runtime::client::{Client, EnqueueError, Handle};
@@ -15,7 +13,6 @@ use dtq_runtime::registry::definition::Definition;
 use serde_json::Value;
 
 use crate::common::keys::{Namespace, TOKEN_PREFIX};
-use crate::common::overview::read_each;
 use crate::views::EnqueuedView;
 
 /// How long a token is remembered after the end of its task.
@@ -62,14 +59,7 @@ impl Submission {
         Ok(Self { task, uses_token, has_definition: !definition.is_unknown })
     }
 
-    /// Returns true if the key belongs to a task that has not succeeded, and has another payload.
-    async fn differs_from_failed(&self, client: &Client, reply: &StoreReply) -> Result<bool, StoreError> {
-        let Err(EnqueueError::NotSucceeded { id, .. }) = reply else { return Ok(false) };
-        let earlier = client.get(id).await?;
-        Ok(earlier.is_some_and(|earlier| payload_hash(&earlier.payload) != payload_hash(&self.task.payload)))
-    }
-
-    fn outcome(&self, reply: StoreReply, differs: bool, workers: &[WorkerInfo]) -> Result<EnqueuedView, SubmitError> {
+    fn outcome(&self, reply: StoreReply, workers: &[WorkerInfo]) -> Result<EnqueuedView, SubmitError> {
         let reused = |earlier| {
             let field = if self.uses_token { "token" } else { "idempotency_key" };
             Err(SubmitError::KeyReused { field, earlier })
@@ -79,7 +69,7 @@ impl Submission {
             Ok(handle) => EnqueuedView::new(task, &handle),
             Err(EnqueueError::InProgress { id, .. }) if self.uses_token => EnqueuedView::existing(task, id),
             Err(EnqueueError::OtherArguments { id, .. }) => return reused(id),
-            Err(EnqueueError::NotSucceeded { id, .. }) if differs => return reused(id),
+            Err(EnqueueError::NotSucceeded { id, other_arguments: true, .. }) => return reused(id),
             // A repeated request gets the same task, however it has ended.
             Err(EnqueueError::NotSucceeded { id, status, .. }) => {
                 let mut view = EnqueuedView::existing(task, id);
@@ -111,7 +101,6 @@ pub(crate) async fn submit(
     let store_error = |cause| EnqueueError::store(submissions.len(), cause);
     let before_enqueue = |cause| StoreFailure { error: store_error(cause), may_be_stored: false };
     let in_enqueue = |error: EnqueueError| StoreFailure { may_be_stored: error.may_be_stored(), error };
-    let after_enqueue = |cause| StoreFailure { error: store_error(cause), may_be_stored: true };
 
     let mut workers = Vec::new();
     if submissions.iter().any(|submission| !submission.has_definition) {
@@ -120,10 +109,5 @@ pub(crate) async fn submit(
 
     let tasks = submissions.iter().map(|submission| submission.task.clone()).collect();
     let replies = client.enqueue_checked(tasks).await.map_err(in_enqueue)?;
-    let replies: Vec<_> = submissions.iter().zip(replies).collect();
-    let conflicts = read_each(&replies, |(submission, reply)| submission.differs_from_failed(client, reply)).await;
-    let conflicts = conflicts.into_iter().collect::<Result<Vec<_>, _>>().map_err(after_enqueue)?;
-
-    let outcomes = replies.into_iter().zip(conflicts);
-    Ok(outcomes.map(|((submission, reply), conflict)| submission.outcome(reply, conflict, &workers)).collect())
+    Ok(submissions.iter().zip(replies).map(|(submission, reply)| submission.outcome(reply, &workers)).collect())
 }

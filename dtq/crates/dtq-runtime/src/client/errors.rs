@@ -138,6 +138,9 @@ pub enum EnqueueError {
         id: TaskId,
         /// Its final status.
         status: Status,
+        /// True if the store has also found other arguments. It does not look in a transaction.
+        #[doc(hidden)]
+        other_arguments: bool,
     },
     /// The call would be [skipped](dtq_core::types::UniqueMode), but the workflow with its unique key is being
     /// cancelled.

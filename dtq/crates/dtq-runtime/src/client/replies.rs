@@ -19,11 +19,11 @@ pub(crate) struct Named {
 }
 
 impl Named {
-    pub(crate) fn conflict(self, id: TaskId, conflict: KeyConflict) -> EnqueueError {
+    pub(crate) fn conflict(self, id: TaskId, conflict: KeyConflict, other_arguments: bool) -> EnqueueError {
         let Self { task, idempotency_key: key, unique_key } = self;
         match conflict {
             KeyConflict::OtherArguments => EnqueueError::OtherArguments { task, key, id },
-            KeyConflict::Ended(status) => EnqueueError::NotSucceeded { task, key, id, status },
+            KeyConflict::Ended(status) => EnqueueError::NotSucceeded { task, key, id, status, other_arguments },
             KeyConflict::BeingCancelled => EnqueueError::BeingCancelled { task, key: unique_key, id },
         }
     }
@@ -80,7 +80,7 @@ fn stored(reply: &EnqueueOutcome) -> Option<TaskId> {
 
 fn error(client: &Client, refusal: Refusal, named: Named, stored: &Arc<[TaskId]>) -> EnqueueError {
     match refusal {
-        Refusal::Key { id, conflict, .. } => named.conflict(id, conflict),
+        Refusal::Key { id, conflict, other_arguments } => named.conflict(id, conflict, other_arguments),
         Refusal::InProgress { id, .. } => EnqueueError::InProgress { task: named.task, key: named.idempotency_key, id },
         Refusal::Full(QueueFull { queue, depth, limit }) => {
             EnqueueError::QueueFull { queue, depth, limit, enqueued: stored.clone() }

@@ -102,7 +102,7 @@ fn enqueue(
                 Ok(ids.into_iter().map(|id| Handle::created(client.clone(), id)).collect())
             }
             TransactionOutcome::KeyConflict(index, id, conflict) => {
-                Err(names.get(index).cloned().unwrap_or_default().conflict(id, conflict))
+                Err(names.get(index).cloned().unwrap_or_default().conflict(id, conflict, false))
             }
             TransactionOutcome::Full(QueueFull { queue, depth, limit }) => {
                 Err(EnqueueError::QueueFull { queue, depth, limit, enqueued: Arc::default() })
