@@ -29,8 +29,12 @@ fn has_left_channel(subscription: &Subscription) -> bool {
 /// Settles a message. Retries until the server applies it or the worker has stopped.
 pub(crate) async fn settle(subscription: &Arc<Subscription>, message: &Incoming, disposition: Disposition) {
     let def = subscription.def();
-    let returns = matches!(disposition, Disposition::Release | Disposition::Retry | Disposition::Later { .. });
-    if returns && has_left_channel(subscription) {
+    let cannot_return = match disposition {
+        Disposition::Release => def.form.is_channel(),
+        Disposition::Retry | Disposition::Later { .. } => has_left_channel(subscription),
+        _ => false,
+    };
+    if cannot_return {
         return give_up(subscription, message, STOPPED).await;
     }
     if disposition == Disposition::Release && subscription.worker.stopping.is_cancelled() {
