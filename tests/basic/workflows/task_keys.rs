@@ -38,9 +38,9 @@ async fn a_step_waits_for_the_owner_of_its_key_and_never_cancels_it(w: &World) {
 }
 
 #[dtq::task(idempotency_key = "{user}")]
-async fn flow_monthly(flow: &Flow, user: u64, month: u32) -> u32 {
+async fn flow_renewed(flow: &Flow, user: u64, month: u32) -> u32 {
     if month < 3 {
-        return flow.continue_as_new(flow_monthly::enqueue(user, month + 1)).await;
+        return flow.continue_as_new(flow_renewed::enqueue(user, month + 1)).await;
     }
     flow.signal(GO).await;
     month
@@ -49,7 +49,7 @@ async fn flow_monthly(flow: &Flow, user: u64, month: u32) -> u32 {
 async fn a_workflow_that_has_continued_as_new_still_knows_its_call(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
-    let call = |month| flow_monthly::enqueue(7, month).on(&fixture.client);
+    let call = |month| flow_renewed::enqueue(7, month).on(&fixture.client);
     let handle = call(1).await.unwrap();
     waits_for(&handle, "go").await;
     assert!(matches!(call(1).await, Err(EnqueueError::InProgress { .. })));
@@ -59,7 +59,7 @@ async fn a_workflow_that_has_continued_as_new_still_knows_its_call(w: &World) {
     assert_eq!(handle.result(TIMEOUT).await.unwrap(), 3);
     assert!(call(1).await.unwrap().is_duplicate());
 
-    let repeat = || flow_monthly::enqueue(8, 1).on(&fixture.client);
+    let repeat = || flow_renewed::enqueue(8, 1).on(&fixture.client);
     let cancelled = repeat().await.unwrap();
     waits_for(&cancelled, "go").await;
     cancelled.cancel("").await.unwrap();
