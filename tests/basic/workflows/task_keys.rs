@@ -51,7 +51,7 @@ async fn a_workflow_that_has_continued_as_new_still_knows_its_call(w: &World) {
     let worker = fixture.worker().await;
     let call = |month| flow_renewed::enqueue(7, month).on(&fixture.client);
     let handle = call(1).await.unwrap();
-    waits_for(&handle, "go").await;
+    waits_for(&handle, "signal go").await;
     assert!(matches!(call(1).await, Err(EnqueueError::InProgress { .. })));
     assert!(matches!(call(3).await, Err(EnqueueError::OtherArguments { .. })));
 
@@ -61,7 +61,7 @@ async fn a_workflow_that_has_continued_as_new_still_knows_its_call(w: &World) {
 
     let repeat = || flow_renewed::enqueue(8, 1).on(&fixture.client);
     let cancelled = repeat().await.unwrap();
-    waits_for(&cancelled, "go").await;
+    waits_for(&cancelled, "signal go").await;
     cancelled.cancel("").await.unwrap();
     fixture.reaches(&cancelled, Status::Cancelled).await;
     assert!(matches!(repeat().await, Err(EnqueueError::NotSucceeded { other_arguments: false, .. })));
