@@ -65,13 +65,13 @@ async fn counts_rounds(flow: &Flow, name: String, round: u8) -> u8 {
     if round == 0 { flow.continue_as_new(counts_rounds::enqueue(name, 1)).await } else { round }
 }
 
-async fn continue_as_new_replaces_the_values_that_are_compared(w: &World) {
+async fn continue_as_new_keeps_the_values_that_are_compared(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
     let call = |round| counts_rounds::enqueue("a".into(), round).on(&fixture.client);
     call(0).await.unwrap().result(TIMEOUT).await.unwrap();
-    assert!(matches!(call(0).await, Err(EnqueueError::OtherArguments { .. })));
-    let again = task("counts_rounds").key("a").payload(r#"{ "round": 1, "name": "a" }"#);
+    assert!(matches!(call(1).await, Err(EnqueueError::OtherArguments { .. })));
+    let again = task("counts_rounds").key("a").payload(r#"{ "round": 0, "name": "a" }"#);
     assert!(matches!(w.enqueue_again(again).await, EnqueueOutcome::Existing { other_arguments: false, .. }));
     worker.stop().await;
 }
@@ -130,7 +130,7 @@ on_all_stores! {
     a_key_compares_values_even_after_pruning,
     a_merged_call_replaces_the_values_that_are_compared,
     a_requeue_replaces_the_values_that_are_compared,
-    continue_as_new_replaces_the_values_that_are_compared,
+    continue_as_new_keeps_the_values_that_are_compared,
     workflows_share_a_keyed_step_with_equal_maps,
     tasks_with_equal_maps_share_a_batch,
     a_schedule_with_equal_arguments_is_the_same_schedule,
