@@ -138,8 +138,7 @@ pub enum EnqueueError {
         id: TaskId,
         /// Its final status.
         status: Status,
-        /// True if the store has also found other arguments. It does not look in a transaction.
-        #[doc(hidden)]
+        /// True if that task also has other arguments. Always false for a call in a transaction.
         other_arguments: bool,
     },
     /// The call would be [skipped](dtq_core::types::UniqueMode), but the workflow with its unique key is being
