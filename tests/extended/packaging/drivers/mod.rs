@@ -151,11 +151,13 @@ async fn the_oldest_orms_with_a_recent_sqlite_work_beside_the_sqlite_store() {
     assert_eq!(output_of("older-orms", &folder).await, ORMS);
 }
 
-/// These need an older SQLite than the store does.
+/// It needs an older SQLite than the store and SeaORM do.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_oldest_orms_work_without_the_sqlite_store() {
-    let folder = program("oldest-orms", &orms("=1.0.0", "=2.0.4"), &[module!("with_sea_orm"), module!("with_diesel")]);
-    assert_eq!(output_of("oldest-orms", &folder).await, ORMS);
+async fn the_oldest_diesel_works_without_the_sqlite_store() {
+    let diesel =
+        r#"diesel = { version = "=2.0.4", default-features = false, features = ["postgres", "sqlite", "r2d2"] }"#;
+    let folder = program("oldest-diesel", diesel, &[module!("with_diesel")]);
+    assert_eq!(output_of("oldest-diesel", &folder).await, "diesel::Postgres\ndiesel::Sqlite\n");
 }
 
 /// It needs a newer SQLite than the other drivers accept.

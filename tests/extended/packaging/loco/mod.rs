@@ -35,12 +35,12 @@ async fn the_program_in_the_book_runs_a_task_from_a_loco_controller() {
     let [jobs, worker] = blocks("rust,ignore,standalone_crate").collect::<Vec<_>>().try_into().unwrap();
     let dtq = blocks("toml").next().unwrap().replace("../dtq/dtq", "DTQ");
 
-    for version in ["=1.0.0", "1"] {
+    for (version, features) in [("=1.0.0", r#""cli", "with-db""#), ("1", r#""cli", "with-db", "db-postgres""#)] {
         let manifest = format!(
             r#"{dtq}
             # loco does not compile with a later version of its own generator.
             loco-gen = "{version}"
-            loco-rs = {{ version = "{version}", default-features = false, features = ["cli", "with-db"] }}
+            loco-rs = {{ version = "{version}", default-features = false, features = [{features}] }}
             sea-orm = {{ version = "2", default-features = false }}
             sea-orm-migration = {{ version = "2", default-features = false }}
             tokio = "1"

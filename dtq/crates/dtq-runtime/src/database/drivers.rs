@@ -95,7 +95,7 @@ pub fn unblock<T: Send + 'static>(
 /// | `driver!(..)` | Enqueue with | [`App::outbox`](crate::App::outbox) takes |
 /// |---|---|---|
 /// | `sqlx::Postgres`, `sqlx::Sqlite`, `sqlx::Any` (0.8.6 and 0.9) | `.in_transaction(&mut tx).await` | `Pool` |
-/// | `sea_orm` (1 and 2) | `.in_transaction(&tx).await` | `DatabaseConnection` |
+/// | `sea_orm` (1.1 and 2) | `.in_transaction(&tx).await` | `DatabaseConnection` |
 /// | `tokio_postgres` (0.7.19 or later) | `.in_transaction(&tx).await` | nothing: it has no pool |
 /// | `deadpool_postgres` | `.in_transaction(&tx).await` | `Pool` |
 /// | `diesel::Postgres` (2.0.4 or later, with `r2d2`) | `.in_transaction_blocking(&mut *conn)` | `r2d2::Pool` |
@@ -111,7 +111,7 @@ pub fn unblock<T: Send + 'static>(
 /// and SQLite, and `diesel_async` only Postgres. On SQLite, call `via_outbox` in place of `in_transaction`.
 ///
 /// With tokio-postgres, give the relay a deadpool pool. With rusqlite, give it a connection that nothing else uses.
-/// Some old driver versions, such as SeaORM 1.0, conflict with dtq's `sqlite` feature: the "SQLite" chapter of the dtq
+/// Some old driver versions, such as Diesel 2.0, conflict with dtq's `sqlite` feature: the "SQLite" chapter of the dtq
 /// book lists them. To support another driver, implement the two traits yourself.
 #[macro_export]
 macro_rules! driver {
