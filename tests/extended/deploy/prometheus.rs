@@ -3,7 +3,8 @@
 use std::fs;
 use std::time::Duration;
 
-use dtq::store::Transition;
+use dtq::store::outcomes::{CountedFailure, OutcomeReport};
+use dtq::store::{Transition, version_hash};
 use dtq::types::Status;
 use dtq::{Client, NewSchedule, Recurrence};
 use dtq_tests::{
@@ -112,12 +113,18 @@ async fn only_a_problem_fires_an_alert(w: &World) {
         w.heartbeat(with!(info(worker), version = version.into()), HOUR).await;
         w.advance(Duration::from_secs(1));
     }
+    // Workers report these counts, from which the verdicts follow.
+    let mut outcomes = OutcomeReport::default();
+    outcomes.add_successes("charge", &version_hash("1.0"), 100);
+    outcomes.add_successes("hook", &version_hash("2.0"), 1);
     w.enqueue_many(5, || task("hook").group("acme")).await;
     for delivery in w.drain(claim_request(10)).await {
         let failure = failure(&format!("{} is broken", delivery.task));
+        outcomes.add_failure(CountedFailure::new(&delivery.task, &version_hash("2.0"), &failure));
         w.settle_to(&delivery, Transition::Retry { delay: HOUR, failure }, Status::Retrying).await;
     }
     w.succeed(&w.running(task("hook").group("globex")).await).await;
+    outcomes.send(&*w.store(), &dtq_tests::queue("default")).await.unwrap();
     assert_firing(w, 2, &["bad version"]).await;
 
     // A group that fails while the others succeed fires none.
