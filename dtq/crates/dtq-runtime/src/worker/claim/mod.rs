@@ -237,8 +237,8 @@ impl ClaimLoop {
         }
     }
 
-    /// Called when the worker stops or has no capacity left. If it has just been idle, it passes its unused
-    /// notifications and its due times on to other workers. No round is pending then.
+    /// Called when the worker stops, has no capacity left, or gives others a head start. If it has just been idle, it
+    /// passes its unused notifications and its due times on to other workers. No round is pending then.
     async fn hand_over(&self, state: &mut LoopState) {
         let Some(mut queues) = state.notified.take() else { return };
         queues.extend(state.activity.take_watched());
@@ -276,7 +276,7 @@ impl ClaimLoop {
             names.iter().flatten().filter_map(|name| self.queues.iter().position(|queue| queue.name == *name));
         let follows_wait = names.is_some() && self.capacity.free() > 0;
         state.record_wake_up(positions.collect(), follows_wait);
-        worker.head_start.give().await;
+        worker.head_start.give(self.hand_over(state)).await;
         Ok(())
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use dtq_core::internal::lock;
+use dtq_core::internal::{boxed, lock};
 use dtq_core::store::Transition;
 use dtq_core::types::ErrorKind;
 use tokio::time::Instant;
@@ -43,11 +43,14 @@ impl HeadStart {
     }
 
     /// Waits for the other workers if a returned task is about due. An idle worker calls this before it claims.
-    pub(crate) async fn give(&self) {
+    /// `wake_others` runs first, because a store may tell only one idle worker the due time.
+    pub(crate) async fn give(&self, wake_others: impl Future<Output = ()> + Send) {
         let now = Instant::now();
         let latest = lock(&self.due).range(..=now + HEAD_START).next_back().copied();
         if let Some(due) = latest.filter(|due| now.duration_since(*due) < WINDOW) {
-            tokio::time::sleep_until(due.max(now) + HEAD_START).await;
+            tokio::time::sleep_until(due).await;
+            boxed(wake_others).await;
+            tokio::time::sleep(HEAD_START).await;
         }
     }
 }
@@ -66,7 +69,9 @@ async fn a_claim_is_delayed_only_while_a_returned_task_is_about_due() {
     }
     for (wake_up, claim) in [(0, 0), (960, 1050), (1200, 1250), (2000, 2000), (3000, 3050)] {
         tokio::time::sleep_until(start + millis(wake_up)).await;
-        head_start.give().await;
+        let mut woken_at = None;
+        head_start.give(async { woken_at = Some(start.elapsed()) }).await;
         assert_eq!(start.elapsed(), millis(claim));
+        assert_eq!(woken_at, (claim > wake_up).then(|| millis(claim) - HEAD_START));
     }
 }
