@@ -186,7 +186,7 @@ impl Progress {
         self.page(visit, "More tasks remain. Closing this page stops the action.", buttons)
     }
 
-    fn page(&self, visit: &Visit, detail: &str, buttons: maud::Markup) -> Response {
+    fn page(&self, visit: &Visit, detail: &str, buttons: maud::Html) -> Response {
         let done = format!("{} {}", number(self.done), self.action.past_participle());
         let headline = match (self.done, self.requested) {
             (_, 0) => format!("{done}."),

@@ -1,7 +1,7 @@
 //! Charts as SVG. x counts bars and y counts pixels. The stylesheet sets the width, so that one chart fits all
 //! windows.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// The heights of a row in pixels. `dtq.css` has the same heights for its class.
 #[derive(Clone, Copy)]
@@ -95,7 +95,7 @@ pub(super) struct Bars {
 }
 
 impl Bars {
-    pub(super) fn draw(self, row: Row) -> Markup {
+    pub(super) fn draw(self, row: Row) -> Html {
         let Self { up, down, peak, marks } = self;
         let scale = row.largest_bar / peak.max(up.highest()).max(down.highest());
         // A single failure must be visible beside thousands of successes.
@@ -117,14 +117,14 @@ impl Bars {
 }
 
 /// Returns a chart of lines along a time axis of `width` units.
-pub(super) fn lines(row: Row, width: usize, lines: impl IntoIterator<Item = Path>) -> Markup {
+pub(super) fn lines(row: Row, width: usize, lines: impl IntoIterator<Item = Path>) -> Html {
     html! {
         svg.spans viewBox={ "0 0 " (width) " " (row.height()) } height=(row.height()) preserveAspectRatio="none"
             aria-hidden="true" { (paths(lines)) }
     }
 }
 
-fn paths(paths: impl IntoIterator<Item = Path>) -> Markup {
+fn paths(paths: impl IntoIterator<Item = Path>) -> Html {
     html! { @for (class, data) in paths { @if !data.is_empty() { path class=(class) d=(data) {} } } }
 }
 

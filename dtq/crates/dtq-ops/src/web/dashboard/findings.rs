@@ -1,6 +1,6 @@
 //! Shows findings with their cause, their figures and their remedy.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::fields::{queue_link, task_link, tasks_link};
 use super::forms::{Form, error_buttons, pause_or_resume, resume_task};
@@ -11,12 +11,12 @@ use crate::diagnostics::finding::{Finding, Kind, Level};
 use crate::web::visibility::values;
 
 /// Returns a finding as the head of a page.
-pub(super) fn lead(visit: &Visit, finding: &Finding) -> Markup {
+pub(super) fn lead(visit: &Visit, finding: &Finding) -> Html {
     head(finding.level, &finding.headline, facts(visit, finding), buttons(visit, finding))
 }
 
 /// Returns a further finding.
-pub(super) fn entry(visit: &Visit, finding: &Finding) -> Markup {
+pub(super) fn entry(visit: &Visit, finding: &Finding) -> Html {
     html! {
         section.entry {
             h2.(colour(finding.level)) { (finding.headline) }
@@ -26,7 +26,7 @@ pub(super) fn entry(visit: &Visit, finding: &Finding) -> Markup {
     }
 }
 
-fn facts(visit: &Visit, finding: &Finding) -> Markup {
+fn facts(visit: &Visit, finding: &Finding) -> Html {
     html! {
         @if values::shows_details(finding.kind, visit.access.role()) {
             @if let Some(cause) = &finding.cause { (long_fact("Error", message(cause))) }
@@ -55,14 +55,14 @@ fn remedy(visit: &Visit, finding: &Finding) -> Option<String> {
 }
 
 /// Returns the buttons that lead to the tasks or workers of a problem, or that act on its tasks.
-fn buttons(visit: &Visit, finding: &Finding) -> Markup {
+fn buttons(visit: &Visit, finding: &Finding) -> Html {
     html! {
         (buttons_of_kind(visit, finding))
         @if let Some(error) = &finding.error { (error_buttons(visit, error)) }
     }
 }
 
-fn buttons_of_kind(visit: &Visit, finding: &Finding) -> Markup {
+fn buttons_of_kind(visit: &Visit, finding: &Finding) -> Html {
     let open = |link: &str, label: &str| html! { @if link != visit.here { a.button href=(link) { (label) } } };
     let queue = finding.queue.as_ref().and_then(|name| visit.queue(name));
     let groups = |queue| GroupButtons::new(visit, queue, &finding.groups);
@@ -98,7 +98,7 @@ fn buttons_of_kind(visit: &Visit, finding: &Finding) -> Markup {
 }
 
 /// Returns the problem or the warning of a queue in a few words, after a status icon.
-pub(super) fn hint(finding: &Finding) -> Markup {
+pub(super) fn hint(finding: &Finding) -> Html {
     let shape = match (finding.level, finding.kind) {
         (Level::Problem, _) => "failing",
         (_, Kind::Paused | Kind::Stopped) => "paused",

@@ -2,7 +2,7 @@
 
 use dtq_core::types::QueueName;
 use dtq_runtime::admin::bulk::Action;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::fields::{Fields, link};
 use super::groups::GroupButtons;
@@ -54,7 +54,7 @@ impl Field {
     }
 
     /// Returns the input, with the value that the visitor has submitted if there is one.
-    pub(super) fn render(&self, submitted: Option<&Fields>) -> Markup {
+    pub(super) fn render(&self, submitted: Option<&Fields>) -> Html {
         let Self { label, name, placeholder, is_required, rows, suggestions, .. } = self;
         let value = submitted.and_then(|fields| fields.get(name)).unwrap_or(&self.value);
         let list = (!suggestions.is_empty()).then(|| format!("{name}-suggestions"));
@@ -133,7 +133,7 @@ impl<'a> Form<'a> {
 
     /// Returns the content of the form, and whether the visitor has just submitted it without success. It then has
     /// the submitted values, and the reason.
-    fn content(&self, actions: &[(&str, &str)]) -> (Markup, bool) {
+    fn content(&self, actions: &[(&str, &str)]) -> (Html, bool) {
         let refusal = self.visit.refusal.as_deref().filter(|refusal| {
             let mut subjects = self.fields.iter().filter(|own| own.label.is_empty() && SUBJECTS.contains(&&*own.name));
             actions.iter().any(|(action, _)| *action == refusal.fields.text("action"))
@@ -152,7 +152,7 @@ impl<'a> Form<'a> {
     }
 
     /// Returns a button that applies an action at once.
-    pub(super) fn button(self, action: &str, label: &str) -> Markup {
+    pub(super) fn button(self, action: &str, label: &str) -> Html {
         html! {
             @if self.visit.is_operator() {
                 form method="post" action=(self.path) {
@@ -164,17 +164,17 @@ impl<'a> Form<'a> {
     }
 
     /// Returns a form that is always open, and asks for a reason.
-    pub(super) fn confirmation(self, action: &str, label: &str) -> Markup {
+    pub(super) fn confirmation(self, action: &str, label: &str) -> Html {
         html! { form.confirm method="post" action=(self.path) { (self.with_reason().content(&[(action, label)]).0) } }
     }
 
     /// Returns a button that first shows the effect and asks for a reason. `actions` are names with their labels.
-    pub(super) fn ask(self, label: &str, effect: &str, actions: &[(&str, &str)]) -> Markup {
+    pub(super) fn ask(self, label: &str, effect: &str, actions: &[(&str, &str)]) -> Html {
         self.with_reason().dialog(label, effect, actions)
     }
 
     /// Returns a button that opens the form.
-    pub(super) fn dialog(self, label: &str, effect: &str, actions: &[(&str, &str)]) -> Markup {
+    pub(super) fn dialog(self, label: &str, effect: &str, actions: &[(&str, &str)]) -> Html {
         let (content, is_refused) = self.content(actions);
         html! {
             @if self.visit.is_operator() {
@@ -188,14 +188,14 @@ impl<'a> Form<'a> {
 }
 
 /// Returns a button that counts the tasks which match a filter at the time of the page, and then offers an action.
-pub(super) fn bulk_button(visit: &Visit, action: Action, filter: &str, label: &str) -> Markup {
+pub(super) fn bulk_button(visit: &Visit, action: Action, filter: &str, label: &str) -> Html {
     let as_of = visit.now().as_millis().to_string();
     let fields = [("action", action.name()), ("q", filter), ("as_of", &as_of), ("back", &visit.here)];
     html! { @if visit.is_operator() { a.button href=(link("confirm", fields)) { (label) } } }
 }
 
 /// Returns the button that pauses a queue, or that resumes a paused one.
-pub(super) fn pause_or_resume(visit: &Visit, queue: &QueueState) -> Markup {
+pub(super) fn pause_or_resume(visit: &Visit, queue: &QueueState) -> Html {
     let form = Form::new(visit).hidden("queue", &queue.name);
     if queue.limits.paused.is_some() {
         let label = format!("Resume {}", queue.name);
@@ -210,7 +210,7 @@ pub(super) fn pause_or_resume(visit: &Visit, queue: &QueueState) -> Markup {
 }
 
 /// Returns the buttons for the tasks with an error: they pause or resume them, end their backoff, and requeue them.
-pub(super) fn error_buttons(visit: &Visit, error: &CommonError) -> Markup {
+pub(super) fn error_buttons(visit: &Visit, error: &CommonError) -> Html {
     let Some(queue) = visit.queue(&error.queue) else { return html! {} };
     let button = |action, tasks: &Selection, verb, suffix| {
         let label = format!("{verb} {}{}{suffix}", number(tasks.selected), if error.is_partial { "+" } else { "" });
@@ -225,7 +225,7 @@ pub(super) fn error_buttons(visit: &Visit, error: &CommonError) -> Markup {
     }
 }
 
-fn pause_tasks_with(visit: &Visit, queue: &QueueState, error: &CommonError) -> Markup {
+fn pause_tasks_with(visit: &Visit, queue: &QueueState, error: &CommonError) -> Html {
     match error.pause_scope() {
         PauseScope::Group(_) => GroupButtons::new(visit, &queue.name, error.group.as_slice()).pause(),
         PauseScope::Task(task) => {
@@ -242,7 +242,7 @@ fn pause_tasks_with(visit: &Visit, queue: &QueueState, error: &CommonError) -> M
     }
 }
 
-fn resume_tasks_with(visit: &Visit, queue: &QueueState, error: &CommonError) -> Markup {
+fn resume_tasks_with(visit: &Visit, queue: &QueueState, error: &CommonError) -> Html {
     if queue.limits.paused.is_some() {
         pause_or_resume(visit, queue)
     } else if let Some(group) = &error.group
@@ -255,7 +255,7 @@ fn resume_tasks_with(visit: &Visit, queue: &QueueState, error: &CommonError) -> 
 }
 
 /// Returns the button for a task name whose concurrency limit is 0.
-pub(super) fn resume_task(visit: &Visit, queue: &QueueName, task: &str) -> Markup {
+pub(super) fn resume_task(visit: &Visit, queue: &QueueName, task: &str) -> Html {
     let label = format!("Resume {task}");
     let effect = format!("Restores the concurrency limit that the workers declare for {task}.");
     Form::new(visit).hidden("queue", queue).hidden("task", task).ask(&label, &effect, &[("resume-task", &label)])
@@ -272,7 +272,7 @@ pub(super) fn change_fields() -> [Field; 4] {
 }
 
 /// Returns the button that gives a task new options.
-pub(super) fn change(form: Form<'_>, label: &str, effect: &str) -> Markup {
+pub(super) fn change(form: Form<'_>, label: &str, effect: &str) -> Html {
     let form = change_fields().into_iter().fold(form, Form::with);
     form.ask(label, &format!("{effect} Leave a field empty to keep its value."), &[("change", label)])
 }

@@ -2,7 +2,7 @@
 
 use dtq_core::store::StoreError;
 use dtq_core::types::{GroupOverride, QueueName};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::fields::Fields;
 use super::forms::{Field, Form};
@@ -16,7 +16,7 @@ use crate::text::phrases::{by_actor, count, group_name, list, minute, number, ow
 const ROWS: usize = 20;
 
 /// Returns the table of the groups with the most ready tasks.
-pub(super) fn busiest(visit: &Visit, queue: &QueueState) -> Markup {
+pub(super) fn busiest(visit: &Visit, queue: &QueueState) -> Html {
     let groups = groups::busiest(&queue.limits);
     html! {
         @if !groups.is_empty() {
@@ -39,7 +39,7 @@ pub(super) fn busiest(visit: &Visit, queue: &QueueState) -> Markup {
 }
 
 /// Returns a page of the groups that are paused or have their own limits.
-pub(super) async fn overrides(visit: &Visit, queue: &QueueState) -> Result<Markup, StoreError> {
+pub(super) async fn overrides(visit: &Visit, queue: &QueueState) -> Result<Html, StoreError> {
     let total = queue.limits.overridden_group_count;
     if total == 0 {
         return Ok(html! {});
@@ -62,7 +62,7 @@ pub(super) async fn overrides(visit: &Visit, queue: &QueueState) -> Result<Marku
     })
 }
 
-fn override_row(visit: &Visit, queue: &QueueState, own: &GroupOverride) -> Markup {
+fn override_row(visit: &Visit, queue: &QueueState, own: &GroupOverride) -> Html {
     let limits = own_limits(own);
     let queued = groups::queued_in(&queue.limits, &own.group);
     let buttons = GroupButtons::in_table(visit, &queue.name, &own.group);
@@ -86,7 +86,7 @@ fn override_row(visit: &Visit, queue: &QueueState, own: &GroupOverride) -> Marku
 }
 
 /// Returns the forms for a group whose name the visitor types.
-pub(super) fn forms_for_any(visit: &Visit, queue: &QueueName) -> Markup {
+pub(super) fn forms_for_any(visit: &Visit, queue: &QueueName) -> Html {
     let form = || Form::new(visit).hidden("queue", queue).with(Field::new("Group", "group").required());
     let pause_help = "Its running tasks and the other groups will continue.";
     let limits = form().input("Task (optional)", "task", "").input("Concurrency limit", "concurrency", "").input(
@@ -125,18 +125,18 @@ impl<'a> GroupButtons<'a> {
         Self { is_in_table: true, ..Self::new(visit, queue, std::slice::from_ref(group)) }
     }
 
-    pub(super) fn pause(&self) -> Markup {
+    pub(super) fn pause(&self) -> Html {
         let label = if self.groups.len() == 1 { "Pause group" } else { "Pause these groups" };
         let effect = format!("The tasks of {} will wait until you resume them.", self.names());
         self.form().ask(if self.is_in_table { "Pause" } else { label }, &effect, &[("pause-group", label)])
     }
 
-    pub(super) fn resume(&self) -> Markup {
+    pub(super) fn resume(&self) -> Html {
         let effect = format!("The tasks of {} can start. The group keeps its own limits.", self.names());
         self.form().ask("Resume", &effect, &[("resume-group", "Resume group")])
     }
 
-    pub(super) fn remove_limits(&self) -> Markup {
+    pub(super) fn remove_limits(&self) -> Html {
         let effect = format!("The limits that the workers declare will apply to {}.", self.names());
         self.form().ask("Remove limits", &effect, &[("reset-group", "Remove limits")])
     }

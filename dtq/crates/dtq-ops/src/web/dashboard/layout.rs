@@ -1,10 +1,9 @@
 //! The header and the footer of all pages.
 
 use axum::http::StatusCode;
-use axum::response::Html;
 use bytes::Bytes;
 use dtq_core::store::StoreError;
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 
 use super::fields::Fields;
 use super::parts::{head, long_fact, prose};
@@ -28,7 +27,7 @@ pub(super) struct Page {
     pub(super) title: String,
     /// The result of the action that has led to the page.
     pub(super) notice: Option<String>,
-    pub(super) main: Markup,
+    pub(super) main: Html,
 }
 
 impl From<HttpError> for Page {
@@ -79,13 +78,17 @@ impl Page {
         Self { is_live: false, notice: Some(notice.to_owned()), main, ..self }
     }
 
-    pub(super) fn new(section: &'static str, title: &str, main: Markup) -> Self {
+    pub(super) fn new(section: &'static str, title: &str, main: Html) -> Self {
         let title = title.trim_end_matches(['.', ':', ',']).to_owned();
         Self { status: StatusCode::OK, is_live: true, section, title, notice: None, main }
     }
 
     /// Returns the document. `state` is `None` if the visitor may not see the store, or if the store does not reply.
-    pub(super) fn render(self, site: &Site, state: Option<(&Snapshot, Role)>) -> (StatusCode, Html<Bytes>) {
+    pub(super) fn render(
+        self,
+        site: &Site,
+        state: Option<(&Snapshot, Role)>,
+    ) -> (StatusCode, axum::response::Html<Bytes>) {
         let label = &site.dashboard.label;
         let has_problems =
             self.status.is_server_error() || state.is_some_and(|(snapshot, _)| snapshot.problems().next().is_some());
@@ -123,11 +126,11 @@ impl Page {
                 }
             }
         };
-        (self.status, Html(document.into_string().into()))
+        (self.status, axum::response::Html(document.into_string().into()))
     }
 }
 
-fn missing_queues(overview: &Overview) -> Markup {
+fn missing_queues(overview: &Overview) -> Html {
     let names: Vec<_> = overview.missing().map(|(name, _)| name).collect();
     html! {
         @if !names.is_empty() {
@@ -136,7 +139,7 @@ fn missing_queues(overview: &Overview) -> Markup {
     }
 }
 
-fn header(label: &str, current: &str, snapshot: Option<&Snapshot>, is_live: bool) -> Markup {
+fn header(label: &str, current: &str, snapshot: Option<&Snapshot>, is_live: bool) -> Html {
     let overview = snapshot.map(|snapshot| &snapshot.overview);
     let failures = snapshot.map_or(0, |snapshot| snapshot.failures.problems());
     html! {
@@ -165,7 +168,7 @@ fn header(label: &str, current: &str, snapshot: Option<&Snapshot>, is_live: bool
     }
 }
 
-fn about_store(overview: &Overview, role: Role) -> Markup {
+fn about_store(overview: &Overview, role: Role) -> Html {
     html! {
         span { (overview.store.product) " " (overview.store.version) }
         @if role == Role::Operate { span { (overview.address) } }
@@ -176,7 +179,7 @@ fn about_store(overview: &Overview, role: Role) -> Markup {
     }
 }
 
-fn shortcuts() -> Markup {
+fn shortcuts() -> Html {
     html! {
         dl #keys popover {
             dt { "/" } dd { "Search" }

@@ -2,7 +2,7 @@
 
 use dtq_core::store::StoreError;
 use dtq_core::types::{Status, Timestamp};
-use maud::{Markup, Render, html};
+use maud::{Html, Output, ToHtml, html};
 
 use crate::diagnostics::finding::Level;
 use crate::text::phrases::{self, date, duration, is_near, minute};
@@ -25,27 +25,27 @@ pub(super) fn colour(level: Level) -> &'static str {
 }
 
 /// Returns the head of a page, which answers its question. `facts` are from [`fact`].
-pub(super) fn head(level: Level, headline: &str, facts: Markup, buttons: Markup) -> Markup {
+pub(super) fn head(level: Level, headline: &str, facts: Html, buttons: Html) -> Html {
     html! { section.lead { h1.(colour(level)) { (headline) } dl.facts { (facts) } div.actions { (buttons) } } }
 }
 
-pub(super) fn fact(label: &str, value: impl Render) -> Markup {
+pub(super) fn fact(label: &str, value: impl ToHtml) -> Html {
     html! { div { dt { (label) } dd { (value) } } }
 }
 
 /// Returns a fact that has a line to itself.
-pub(super) fn long_fact(label: &str, value: impl Render) -> Markup {
+pub(super) fn long_fact(label: &str, value: impl ToHtml) -> Html {
     html! { div.long { dt { (label) } dd { (value) } } }
 }
 
 /// Returns a text with the parts between backticks as code.
-pub(super) fn prose(text: &str) -> Markup {
+pub(super) fn prose(text: &str) -> Html {
     let parts = if text.matches('`').count().is_multiple_of(2) { text.split('`').collect() } else { vec![text] };
     html! { @for (index, part) in parts.iter().enumerate() { @if index % 2 == 1 { code { (part) } } @else { (part) } } }
 }
 
 /// Returns the message of an error. A long one is cut, and opens with a click.
-pub(super) fn message(text: &str) -> Markup {
+pub(super) fn message(text: &str) -> Html {
     let start = excerpt(text);
     html! {
         @if start == text.trim_end() { span.message { (prose(&start)) } }
@@ -54,17 +54,17 @@ pub(super) fn message(text: &str) -> Markup {
 }
 
 /// Returns a part of a page, or a sentence in its place if it could not be read.
-pub(super) fn or_notice(what: &str, part: Result<Markup, StoreError>) -> Markup {
+pub(super) fn or_notice(what: &str, part: Result<Html, StoreError>) -> Html {
     part.unwrap_or_else(|error| html! { p.more.bad { (what) " cannot be shown: " (HttpError::from(error).detail()) } })
 }
 
 /// Returns a status with its shape.
-pub(super) fn status(status: Status) -> Markup {
+pub(super) fn status(status: Status) -> Html {
     html! { span.status.(status.as_str()) { (status) } }
 }
 
 /// Returns the heads of columns with numbers.
-pub(super) fn heads(names: &[&str]) -> Markup {
+pub(super) fn heads(names: &[&str]) -> Html {
     html! { @for name in names { th.n { (name) } } }
 }
 
@@ -122,9 +122,11 @@ impl Cell {
     }
 }
 
-impl Render for Cell {
-    fn render(&self) -> Markup {
+impl ToHtml for Cell {
+    fn append_html_to(&self, output: &mut Output) {
         let colour = if matches!(self.text.as_str(), "0" | NONE) { "zero" } else { self.colour };
-        html! { td.n.(colour).key[self.label.is_some()] data-label=[self.label] title=[&self.tooltip] { (self.text) } }
+        output.push(html! {
+            td.n.(colour).key[self.label.is_some()] data-label=[self.label] title=[&self.tooltip] { (self.text) }
+        });
     }
 }

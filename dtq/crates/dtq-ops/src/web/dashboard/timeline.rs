@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq_core::types::{SeriesPoint, SeriesSpan, Timestamp};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::charts::{self, Bars, Path, Row};
 use super::visit::Visit;
@@ -31,7 +31,7 @@ pub(super) struct Timeline {
     /// Instants that have a dotted line, oldest first. The latest one has a label.
     events: Vec<(Timestamp, String)>,
     /// The links to other spans.
-    choice: Markup,
+    choice: Html,
 }
 
 /// Returns the span that the visitor chose, or the one that contains the start of a problem.
@@ -107,12 +107,12 @@ impl Timeline {
         format!("M{from} {y}H{:.2}", to.max(from + self.width as f64 / 300.0))
     }
 
-    pub(super) fn bars(&self, row: Row, mut bars: Bars) -> Markup {
+    pub(super) fn bars(&self, row: Row, mut bars: Bars) -> Html {
         bars.marks.push(self.event_lines(row));
         bars.draw(row)
     }
 
-    pub(super) fn lines(&self, row: Row, lines: impl IntoIterator<Item = Path>) -> Markup {
+    pub(super) fn lines(&self, row: Row, lines: impl IntoIterator<Item = Path>) -> Html {
         charts::lines(row, self.width, lines.into_iter().chain([self.event_lines(row)]))
     }
 
@@ -121,7 +121,7 @@ impl Timeline {
     }
 
     /// Returns the table. `heads` are the heads of the six columns.
-    pub(super) fn table(&self, name: &str, heads: Markup, rows: Markup) -> Markup {
+    pub(super) fn table(&self, name: &str, heads: Html, rows: Html) -> Html {
         html! {
             table.timeline data-start=(self.start.as_millis()) data-interval=(self.interval) data-bars=(self.width) {
                 thead { tr { th { (self.choice) (name) } th.chart { (self.axis()) } (heads) } }
@@ -130,7 +130,7 @@ impl Timeline {
         }
     }
 
-    fn axis(&self) -> Markup {
+    fn axis(&self) -> Html {
         let share = |at| 100.0 * self.x(at) / self.width as f64;
         html! {
             svg.axis height="36" aria-hidden="true" {
@@ -183,6 +183,6 @@ fn label_distance(length: i64) -> i64 {
 }
 
 /// Returns a row of the table.
-pub(super) fn row(kind: Row, name: Markup, chart: Markup, cells: Markup) -> Markup {
+pub(super) fn row(kind: Row, name: Html, chart: Html, cells: Html) -> Html {
     html! { tr class=(kind.class) { th { (name) } td.chart { (chart) } (cells) } }
 }

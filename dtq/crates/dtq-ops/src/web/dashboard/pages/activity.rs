@@ -7,7 +7,7 @@ use dtq_core::build;
 use dtq_core::store::{EventQuery, StoreError};
 use dtq_core::types::{AuditAction, AuditEntry, Event, EventCursor, QueueName};
 use dtq_runtime::admin::unavailable::Unavailable;
-use maud::{Markup, html};
+use maud::{Html, html};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -68,7 +68,7 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
 }
 
 /// Returns the table of the latest manual actions on some queues.
-pub(super) async fn actions(visit: &Visit, queues: &[QueueName], rows: usize) -> Result<Markup, StoreError> {
+pub(super) async fn actions(visit: &Visit, queues: &[QueueName], rows: usize) -> Result<Html, StoreError> {
     let (entries, _) = merged_actions(visit, queues, 1).await?;
     Ok(action_table(visit, &entries[..rows.min(entries.len())]))
 }
@@ -127,7 +127,7 @@ pub(super) fn describe(entry: &AuditEntry) -> String {
     if entry.actor.reason.is_empty() { action } else { format!("{action}: “{}”", excerpt(&entry.actor.reason)) }
 }
 
-fn action_table(visit: &Visit, entries: &[AuditEntry]) -> Markup {
+fn action_table(visit: &Visit, entries: &[AuditEntry]) -> Html {
     html! {
         @if !entries.is_empty() {
             table.log {
@@ -142,7 +142,7 @@ fn action_table(visit: &Visit, entries: &[AuditEntry]) -> Markup {
     }
 }
 
-fn event_table(events: &[Event]) -> Markup {
+fn event_table(events: &[Event]) -> Html {
     html! {
         table.events {
             thead { tr { th { "Events" } th {} th {} } }

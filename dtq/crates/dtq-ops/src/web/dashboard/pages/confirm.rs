@@ -7,7 +7,7 @@ use dtq_core::types::{QueueName, Status};
 use dtq_runtime::admin::TaskFilter;
 use dtq_runtime::admin::bulk::{Action, Preview, skipped_by_reason};
 use dtq_runtime::client::named_options::{OfChange, OptionSet};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::search;
 use crate::diagnostics::finding::Level;
@@ -125,7 +125,7 @@ fn verb(action: Action) -> &'static str {
 }
 
 /// Returns where the tasks are, and which of the matching ones the action treats differently.
-fn details(action: Action, preview: &Preview) -> Markup {
+fn details(action: Action, preview: &Preview) -> Html {
     let Preview { counts, skipped, after_on_failure, .. } = preview;
     let queues = Vec::from_iter(counts.iter().map(|(queue, tasks)| format!("{} in {queue}", number(*tasks))));
     let effect = match action {
@@ -152,7 +152,7 @@ fn details(action: Action, preview: &Preview) -> Markup {
     }
 }
 
-fn options_form(visit: &Visit, error: Option<&HttpError>) -> Markup {
+fn options_form(visit: &Visit, error: Option<&HttpError>) -> Html {
     let kept = visit.fields.iter().filter(|(name, _)| ["q", "as_of", "back"].contains(name));
     html! {
         form.confirm action="confirm" {

@@ -1,6 +1,6 @@
 //! Failures: what is failing, what has failed permanently, and is it one cause or many?
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::diagnostics::failures::{CommonError, ErrorState, Failures, MAX_SHOWN};
 use crate::diagnostics::finding::Level;
@@ -29,7 +29,7 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
     Ok(Page::new("Failures", "Failures", main))
 }
 
-fn summary(failures: &Failures) -> Markup {
+fn summary(failures: &Failures) -> Html {
     let (level, headline) = match failures.problems() {
         0 if failures.errors.is_empty() => (Level::Ok, "No retries and no dead letters.".to_owned()),
         0 => (Level::Ok, "No error needs attention.".to_owned()),
@@ -39,7 +39,7 @@ fn summary(failures: &Failures) -> Markup {
     head(level, &headline, html! {}, html! {})
 }
 
-fn section(visit: &Visit, error: &CommonError) -> Markup {
+fn section(visit: &Visit, error: &CommonError) -> Html {
     let shape = match error.state {
         _ if error.is_problem() => "failing",
         ErrorState::Recovering => "retrying",

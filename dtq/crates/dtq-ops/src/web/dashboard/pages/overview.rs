@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use dtq_core::store::StoreError;
 use dtq_core::types::{SeriesPoint, SeriesSpan};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::common::overview::{QueueState, read_each};
 use crate::diagnostics::finding::{Finding, Kind, Level};
@@ -45,7 +45,7 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
     Ok(Page::new("Overview", title, main))
 }
 
-fn no_problems(visit: &Visit) -> Markup {
+fn no_problems(visit: &Visit) -> Html {
     let overview = visit.overview();
     let tasks = overview.queues.iter().flat_map(|queue| &queue.minutes).map(|point| point.counts.succeeded).sum();
     let waiting: u64 = overview.queues.iter().map(|queue| queue.stats.waiting).sum();
@@ -58,7 +58,7 @@ fn no_problems(visit: &Visit) -> Markup {
     head(Level::Ok, "No problems.", facts, html! {})
 }
 
-fn no_tasks(visit: &Visit) -> Markup {
+fn no_tasks(visit: &Visit) -> Html {
     let command = concat!(
         r#"curl --oauth2-bearer KEY --json '{"task": "charge", "payload": {"order": 17, "cents": 500}}' "#,
         "localhost:8420/api/v1/tasks"
@@ -72,7 +72,7 @@ fn no_tasks(visit: &Visit) -> Markup {
 }
 
 /// Returns the timeline: queues with problems first, then the busiest ones.
-async fn queues(visit: &Visit, span: SeriesSpan) -> Result<Markup, StoreError> {
+async fn queues(visit: &Visit, span: SeriesSpan) -> Result<Html, StoreError> {
     let mut queues: Vec<_> = visit.overview().queues.iter().collect();
     queues.sort_by_cached_key(|queue| {
         let problem = visit.trouble_of(&queue.name).map(|finding| (finding.level, finding.kind));
@@ -124,7 +124,7 @@ pub(super) fn attempts(timeline: &Timeline, points: &[SeriesPoint]) -> Bars {
 }
 
 /// `busiest` is the highest bar of all queues.
-fn queue_row(visit: &Visit, timeline: &Timeline, queue: &QueueState, points: &[SeriesPoint], busiest: u64) -> Markup {
+fn queue_row(visit: &Visit, timeline: &Timeline, queue: &QueueState, points: &[SeriesPoint], busiest: u64) -> Html {
     let QueueState { name, stats, limits, .. } = queue;
     let finding = visit.trouble_of(name);
     let level_if =

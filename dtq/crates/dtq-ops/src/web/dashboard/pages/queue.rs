@@ -6,7 +6,7 @@ use std::time::Duration;
 use dtq_core::store::StoreError;
 use dtq_core::types::{AttemptCounts, QueueName, QueueSample, SeriesPoint, SeriesSpan};
 use dtq_runtime::admin::bulk::Action;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{activity, overview};
 use crate::common::overview::QueueState;
@@ -58,7 +58,7 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
     Ok(Page::new("Overview", name.as_str(), main))
 }
 
-fn summary(visit: &Visit, queue: &QueueState) -> Markup {
+fn summary(visit: &Visit, queue: &QueueState) -> Html {
     let first = visit.trouble_of(&queue.name);
     html! {
         @if let Some(first) = first { (findings::lead(visit, first)) } @else { (backlog(visit, queue)) }
@@ -69,7 +69,7 @@ fn summary(visit: &Visit, queue: &QueueState) -> Markup {
 }
 
 /// Describes a queue without problems.
-fn backlog(visit: &Visit, queue: &QueueState) -> Markup {
+fn backlog(visit: &Visit, queue: &QueueState) -> Html {
     let growth = growth(queue);
     let (state, facts) = if queue.oldest.unwrap_or_default() <= MINUTE {
         ("is keeping up", html! {})
@@ -89,7 +89,7 @@ fn growth(queue: &QueueState) -> f64 {
     (after as f64 - before as f64) / to.since(from).div_duration_f64(MINUTE)
 }
 
-fn limits_form(visit: &Visit, queue: &QueueState) -> Markup {
+fn limits_form(visit: &Visit, queue: &QueueState) -> Html {
     let limits = [
         ("Concurrency limit", "concurrency", queue.limits.concurrency.map(|limit| limit.to_string())),
         ("Rate limit, such as 50/s", "rate", queue.limits.rate.map(|rate| rate.to_string())),
@@ -108,7 +108,7 @@ fn limits_form(visit: &Visit, queue: &QueueState) -> Markup {
     form.ask("Queue limits", &help, &[("limits", "Change limits")])
 }
 
-fn purge_form(visit: &Visit, queue: &QueueState) -> Markup {
+fn purge_form(visit: &Visit, queue: &QueueState) -> Html {
     let filter = format!("queue:{} status:backlog", queue.name);
     html! { @if queue.stats.backlog() > 0 { (bulk_button(visit, Action::PurgeBacklog, &filter, "Purge queue")) } }
 }
@@ -121,7 +121,7 @@ struct Chart<'a> {
     /// The status of the tasks that the name links to.
     status: Option<&'a str>,
     bars: Bars,
-    now: Markup,
+    now: Html,
     highest: String,
     limit: Option<String>,
     note: String,
@@ -134,7 +134,7 @@ impl<'a> Chart<'a> {
         Self { kind, name, unit: "", status: None, bars, now, highest, limit: None, note: String::new() }
     }
 
-    fn row(self, timeline: &Timeline, queue: &QueueName) -> Markup {
+    fn row(self, timeline: &Timeline, queue: &QueueName) -> Html {
         let link = self.status.map(|status| tasks_link(&format!("queue:{queue} status:{status}")));
         let name = html! {
             @if let Some(link) = link { a href=(link) { (self.name) } } @else { (self.name) }
@@ -148,7 +148,7 @@ impl<'a> Chart<'a> {
     }
 }
 
-fn charts(visit: &Visit, queue: &QueueState, span: SeriesSpan, points: &[SeriesPoint]) -> Markup {
+fn charts(visit: &Visit, queue: &QueueState, span: SeriesSpan, points: &[SeriesPoint]) -> Html {
     let timeline = Timeline::of_span(visit, span);
     let stats = &queue.stats;
     let limits = &queue.limits;
@@ -218,7 +218,7 @@ fn time_in_queue(
 }
 
 /// Returns the table of recent attempts by task name.
-async fn tasks(visit: &Visit, queue: &QueueState) -> Result<Markup, StoreError> {
+async fn tasks(visit: &Visit, queue: &QueueState) -> Result<Html, StoreError> {
     let (time, counts) = visit.client().queue(&queue.name).task_counts().await?;
     let mut tasks: Vec<_> = counts.into_iter().collect();
     tasks.sort_by_key(|(_, counts)| Reverse(counts.attempts()));
@@ -261,7 +261,7 @@ fn failed_share(counts: &AttemptCounts) -> Cell {
 }
 
 /// Returns the table of the ordered groups that dead letters hold.
-fn held_groups(visit: &Visit, queue: &QueueState) -> Markup {
+fn held_groups(visit: &Visit, queue: &QueueState) -> Html {
     let groups = &queue.limits.held_groups;
     html! {
         @if !groups.is_empty() {

@@ -7,7 +7,7 @@ use dtq_core::store::{SCHEDULES_PER_PAGE, StoreError};
 use dtq_core::types::{MissedRunPolicy, Schedule, ScheduleId, ScheduleOrigin, Status, Timestamp, Timing};
 use dtq_runtime::admin::unavailable::Unavailable;
 use dtq_runtime::client::ScheduleInfo;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::common::overview::read_each;
 use crate::common::queues::schedule_page;
@@ -44,7 +44,7 @@ pub(in crate::web::dashboard) async fn show_all(visit: Visit) -> Result<Page, Ht
     Ok(Page::new("Schedules", "Schedules", main))
 }
 
-fn summary(visit: &Visit) -> Markup {
+fn summary(visit: &Visit) -> Html {
     if let Some(late) = visit.snapshot.findings.iter().find(|finding| finding.kind == Kind::LateSchedule) {
         return findings::lead(visit, late);
     }
@@ -100,7 +100,7 @@ pub(in crate::web::dashboard) async fn show_one(visit: Visit) -> Result<Page, Ht
 }
 
 #[deny(clippy::wildcard_enum_match_arm)]
-fn buttons(visit: &Visit, schedule: &Schedule) -> Markup {
+fn buttons(visit: &Visit, schedule: &Schedule) -> Html {
     let form = || Form::new(visit).hidden("schedule", &schedule.spec.id);
     let (when, zone) = match &schedule.spec.timing {
         Timing::Cron { expression, zone } => (expression.clone(), zone.as_str()),
@@ -130,7 +130,7 @@ fn buttons(visit: &Visit, schedule: &Schedule) -> Markup {
     }
 }
 
-async fn table(visit: &Visit, schedules: &[&ScheduleInfo]) -> Markup {
+async fn table(visit: &Visit, schedules: &[&ScheduleInfo]) -> Html {
     let results = read_each(schedules, |info| last_result(visit, &info.schedule)).await;
     let timeline = Timeline::starting(visit.now().minus(DAY / 2), DAY, visit.now());
     let rows = html! {
@@ -149,7 +149,7 @@ async fn last_result(visit: &Visit, schedule: &Schedule) -> Result<Option<Status
     Ok(visit.client().get(id).await?.map(|task| task.status))
 }
 
-fn schedule_row(visit: &Visit, timeline: &Timeline, info: &ScheduleInfo, result: Option<Status>) -> Markup {
+fn schedule_row(visit: &Visit, timeline: &Timeline, info: &ScheduleInfo, result: Option<Status>) -> Html {
     let schedule = &info.schedule;
     let now = visit.now();
     let runs = planned_runs(schedule, now);

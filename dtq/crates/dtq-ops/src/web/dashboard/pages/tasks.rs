@@ -8,7 +8,7 @@ use dtq_core::types::{Status, TaskSummary};
 use dtq_runtime::admin::bulk::Action;
 use dtq_runtime::admin::scan::Scan;
 use dtq_runtime::admin::{TaskFilter, TaskPage};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::confirm::statuses_for;
 use crate::common::keys::own_key;
@@ -93,7 +93,7 @@ async fn list(visit: &Visit, filter: &TaskFilter) -> Result<TaskPage, HttpError>
     Ok(page)
 }
 
-fn filter_form(visit: &Visit, rest: Markup) -> Markup {
+fn filter_form(visit: &Visit, rest: Html) -> Html {
     html! {
         div.filter {
             label for="filter" { "Filter" }
@@ -114,7 +114,7 @@ fn total(visit: &Visit, filter: &TaskFilter, statuses: &[Status]) -> u64 {
     queues(visit, filter).flat_map(|queue| statuses.iter().map(|&status| queue.stats.at_most(status))).sum()
 }
 
-fn buttons(visit: &Visit, filter: &TaskFilter, page: &TaskPage) -> Markup {
+fn buttons(visit: &Visit, filter: &TaskFilter, page: &TaskPage) -> Html {
     let mut on_all = vec![
         (Action::Cancel, "Cancel all"),
         (Action::RunNow, "Run all now"),
@@ -147,7 +147,7 @@ fn buttons(visit: &Visit, filter: &TaskFilter, page: &TaskPage) -> Markup {
 }
 
 /// Returns a link for each status, which narrows the filter. It has a number unless the filter has further conditions.
-fn counts(visit: &Visit, filter: &TaskFilter) -> Markup {
+fn counts(visit: &Visit, filter: &TaskFilter) -> Html {
     let link = |status| tasks_link(&build!(TaskFilter { status: vec![status], ..filter.clone() }).to_string());
     html! {
         span {
@@ -167,7 +167,7 @@ fn counts(visit: &Visit, filter: &TaskFilter) -> Markup {
     }
 }
 
-pub(super) fn table(visit: &Visit, tasks: &[TaskSummary]) -> Markup {
+pub(super) fn table(visit: &Visit, tasks: &[TaskSummary]) -> Html {
     let has_groups = tasks.iter().any(|task| task.group.is_some());
     html! {
         @if !tasks.is_empty() {
@@ -184,7 +184,7 @@ pub(super) fn table(visit: &Visit, tasks: &[TaskSummary]) -> Markup {
 }
 
 /// Returns the link to the next page, or says why there is none.
-fn footer(visit: &Visit, filter: &TaskFilter, page: &TaskPage) -> Markup {
+fn footer(visit: &Visit, filter: &TaskFilter, page: &TaskPage) -> Html {
     html! {
         p.more {
             @match &page.next {
@@ -205,7 +205,7 @@ fn footer(visit: &Visit, filter: &TaskFilter, page: &TaskPage) -> Markup {
     }
 }
 
-fn task_row(visit: &Visit, task: &TaskSummary, has_groups: bool) -> Markup {
+fn task_row(visit: &Visit, task: &TaskSummary, has_groups: bool) -> Html {
     // A listing does not show whether a cancelled task had started.
     let has_started = task.attempt > 1
         || !matches!(

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use dtq_core::types::{QueueName, WorkerInfo};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::diagnostics::finding::{Kind, Level};
 use crate::text::phrases::{count, count_are, duration, number};
@@ -48,7 +48,7 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
     Ok(Page::new("Workers", "Workers", main))
 }
 
-fn summary(workers: &[WorkerInfo]) -> Markup {
+fn summary(workers: &[WorkerInfo]) -> Html {
     if workers.is_empty() {
         return head(Level::Warning, "No live workers.", html! {}, html! {});
     }
@@ -58,7 +58,7 @@ fn summary(workers: &[WorkerInfo]) -> Markup {
     head(Level::Ok, &format!("{} live.", count_are(workers.len() as u64, "worker")), facts, html! {})
 }
 
-fn worker_row(visit: &Visit, timeline: &Timeline, worker: &WorkerInfo) -> Markup {
+fn worker_row(visit: &Visit, timeline: &Timeline, worker: &WorkerInfo) -> Html {
     let now = visit.now();
     let longest = worker.longest_running.first();
     let mut lines = vec![("life", timeline.line(worker.started_at, now, 30.5))];
@@ -88,7 +88,7 @@ fn worker_row(visit: &Visit, timeline: &Timeline, worker: &WorkerInfo) -> Markup
 }
 
 /// Returns high marks for the busy slots and low marks for the free ones.
-fn slots(worker: &WorkerInfo) -> Markup {
+fn slots(worker: &WorkerInfo) -> Html {
     let slots = u64::from(worker.concurrency.max(1));
     let marks = slots.min(MARKS);
     let busy = (u64::from(worker.running) * marks).div_ceil(slots);

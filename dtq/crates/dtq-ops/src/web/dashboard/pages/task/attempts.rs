@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq_core::types::{Attempt, Record, Status, Timestamp};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::common::attempts::has_started;
 use crate::text::phrases::{duration, time_of_day};
@@ -17,7 +17,7 @@ const RUN_Y: f64 = 25.5;
 const WAIT_Y: f64 = 29.0;
 const FAILURE_Y: f64 = 39.0;
 
-pub(super) fn table(visit: &Visit, task: &Record) -> Markup {
+pub(super) fn table(visit: &Visit, task: &Record) -> Html {
     let end = task.finished_at.unwrap_or(task.due_at.unwrap_or_default().max(visit.now()));
     let length = end.since(task.enqueued_at).mul_f64(1.05).max(Duration::from_secs(2));
     let timeline = Timeline::starting(task.enqueued_at, length, visit.now());
@@ -51,7 +51,7 @@ fn repeats(before: &Attempt, after: &Attempt) -> bool {
 }
 
 /// Returns one row for attempts with the same error, each with the start of its wait. The cells describe the last one.
-fn failed(timeline: &Timeline, attempts: &[(Timestamp, &Attempt)]) -> Markup {
+fn failed(timeline: &Timeline, attempts: &[(Timestamp, &Attempt)]) -> Html {
     let (Some((_, first)), Some(&(waits_from, attempt))) = (attempts.first(), attempts.last()) else { return html! {} };
     let Attempt { number, started_at, ended_at, worker, failure, .. } = attempt;
     let lines = attempts.iter().flat_map(|(waits_from, attempt)| {
@@ -80,7 +80,7 @@ fn failed(timeline: &Timeline, attempts: &[(Timestamp, &Attempt)]) -> Markup {
 }
 
 /// Returns the attempt that succeeded, runs, or comes next.
-fn latest(timeline: &Timeline, task: &Record, waits_from: Timestamp, end: Timestamp) -> Markup {
+fn latest(timeline: &Timeline, task: &Record, waits_from: Timestamp, end: Timestamp) -> Html {
     let mut lines = vec![("wait", timeline.line(waits_from, task.started_at.unwrap_or(end), WAIT_Y))];
     lines.extend(task.started_at.map(|start| ("task", timeline.line(start, end, RUN_Y))));
     let number = if task.status == Status::Retrying { task.attempt.saturating_add(1) } else { task.attempt };
@@ -96,7 +96,7 @@ fn latest(timeline: &Timeline, task: &Record, waits_from: Timestamp, end: Timest
     )
 }
 
-fn times(waits_from: Timestamp, start: Option<Timestamp>, end: Timestamp) -> Markup {
+fn times(waits_from: Timestamp, start: Option<Timestamp>, end: Timestamp) -> Html {
     let Some(start) = start else { return html! { @for _ in 0..3 { (Cell::text(NONE)) } } };
     html! {
         (Cell::text(time_of_day(start)))

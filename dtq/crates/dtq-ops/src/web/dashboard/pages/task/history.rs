@@ -9,7 +9,7 @@ use std::time::Duration;
 use dtq_core::types::stored_secrets::redacted_text;
 use dtq_core::types::{Record, Status, TaskId, Timestamp};
 use dtq_runtime::workflow::{HistoryEvent, HistoryEventKind, HistoryEventState, WorkflowHistory};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::common::workflows::FinishedTimes;
 use crate::common::workflows::{
@@ -79,7 +79,7 @@ pub(super) fn waterfall(
     related: &RelatedTasks,
     history: &WorkflowHistory,
     range: Range<usize>,
-) -> Markup {
+) -> Html {
     let events = &history.events;
     let now = task.finished_at.unwrap_or(visit.now());
     let Some((start, end)) = extent(&events[range.clone()], now) else { return html! {} };
@@ -153,7 +153,7 @@ fn numbers(range: &Range<usize>) -> String {
 }
 
 /// Says which events the table has, with links to the others.
-fn navigation(visit: &Visit, task: &Record, total: usize, range: Range<usize>) -> Markup {
+fn navigation(visit: &Visit, task: &Record, total: usize, range: Range<usize>) -> Html {
     let earlier = range.start.saturating_sub(range.len())..range.start;
     let later = range.end..total.min(range.end + range.len());
     html! {
@@ -181,7 +181,7 @@ struct Waterfall<'a> {
 }
 
 impl Waterfall<'_> {
-    fn event_row(&self, event: &HistoryEvent) -> Markup {
+    fn event_row(&self, event: &HistoryEvent) -> Html {
         let kind = event.kind.as_str();
         // The name of a cancellation is its reason.
         let name = if event.kind == HistoryEventKind::Cancellation { "" } else { &event.name };
@@ -215,7 +215,7 @@ impl Waterfall<'_> {
     }
 
     /// Returns a row with the arguments and the attempts of each task of an event, and with what it waits for.
-    fn details(&self, event: &HistoryEvent, position: usize) -> Markup {
+    fn details(&self, event: &HistoryEvent, position: usize) -> Html {
         let page = task_page(self.visit);
         let details = html! {
             @if let Some(arguments) = event.arguments.as_ref().filter(|json| *json != "{}") { code { (arguments) } " " }
@@ -289,7 +289,7 @@ impl Waterfall<'_> {
     }
 
     /// Returns the error, the value or the state of an event. Only the `operate` role sees values.
-    fn outcome(&self, event: &HistoryEvent) -> Markup {
+    fn outcome(&self, event: &HistoryEvent) -> Html {
         let counts = task_counts(event);
         let error = event.error.as_ref().filter(|error| !error.message.is_empty());
         let value = event.value.as_ref().filter(|value| *value != "null");
@@ -321,7 +321,7 @@ impl Waterfall<'_> {
         }
     }
 
-    fn folded_row(&self, all: &[HistoryEvent], range: Range<usize>) -> Markup {
+    fn folded_row(&self, all: &[HistoryEvent], range: Range<usize>) -> Html {
         let events = &all[range.clone()];
         let Some((start, end)) = extent(events, self.now) else { return html! {} };
         let with_state = |state| events.iter().filter(|event| event.state == state).count() as u64;

@@ -19,7 +19,7 @@ use dtq_runtime::admin::TaskFilter;
 use dtq_runtime::admin::bulk::Action;
 use dtq_runtime::workflow::{HistoryEvent, HistoryEventKind, HistoryEventState, WorkflowHistory};
 use futures_util::StreamExt;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::activity::describe;
 use crate::common::groups::describe_wait;
@@ -118,8 +118,8 @@ fn summary(
     related: &RelatedTasks,
     history: &WorkflowHistory,
     wait: Option<String>,
-    buttons: Markup,
-) -> Markup {
+    buttons: Html,
+) -> Html {
     let queue = task.id.queue();
     let current_failure =
         if matches!(task.status, Status::Succeeded | Status::Waiting) { None } else { task.last_failure() };
@@ -157,7 +157,7 @@ fn summary(
 }
 
 /// Says why an unfinished workflow is being undone, and which of its cleanups has failed.
-fn undoing(history: &WorkflowHistory) -> Markup {
+fn undoing(history: &WorkflowHistory) -> Html {
     let cancellation = history.events.iter().rfind(|event| event.kind == HistoryEventKind::Cancellation);
     let reason = cancellation.map(|event| &event.name).filter(|reason| history.has_compensated && !reason.is_empty());
     let failed =
@@ -228,7 +228,7 @@ fn status_facts(task: &Record, wait: Option<String>, now: Timestamp) -> impl Ite
     facts.into_iter().filter_map(|(label, value)| Some((label, value?)))
 }
 
-fn buttons(visit: &Visit, task: &Record, history: &WorkflowHistory, can_requeue: bool) -> Markup {
+fn buttons(visit: &Visit, task: &Record, history: &WorkflowHistory, can_requeue: bool) -> Html {
     if !task.status.is_terminal() {
         buttons_for_unfinished(visit, task, history)
     } else if task.status == Status::Succeeded {
@@ -238,7 +238,7 @@ fn buttons(visit: &Visit, task: &Record, history: &WorkflowHistory, can_requeue:
     }
 }
 
-fn buttons_for_unfinished(visit: &Visit, task: &Record, history: &WorkflowHistory) -> Markup {
+fn buttons_for_unfinished(visit: &Visit, task: &Record, history: &WorkflowHistory) -> Html {
     let form = || Form::new(visit).hidden("id", &task.id);
     let has_history = !history.events.is_empty();
     // The caller of a declared task does not know whether it is a workflow, so the policy may not say so.
@@ -275,7 +275,7 @@ fn buttons_for_unfinished(visit: &Visit, task: &Record, history: &WorkflowHistor
     }
 }
 
-fn buttons_for_unsuccessful(visit: &Visit, task: &Record, history: &WorkflowHistory, can_requeue: bool) -> Markup {
+fn buttons_for_unsuccessful(visit: &Visit, task: &Record, history: &WorkflowHistory, can_requeue: bool) -> Html {
     let form = || Form::new(visit).hidden("id", &task.id);
     let is_workflow = task.policy.workflow || !history.events.is_empty();
     let is_dead_letter = task.status == Status::DeadLettered && task.discarded_at.is_none();
@@ -333,7 +333,7 @@ fn is_unfinished_cleanup(event: &HistoryEvent) -> bool {
 }
 
 /// Returns the form that sends a signal. It suggests the signals that the workflow waits for.
-fn signal_form(form: Form<'_>, task: &Record, history: &WorkflowHistory) -> Markup {
+fn signal_form(form: Form<'_>, task: &Record, history: &WorkflowHistory) -> Html {
     let waits = history.events.iter().filter(|event| event.kind == HistoryEventKind::Signal);
     let waits = waits.filter(|event| event.state == HistoryEventState::Open);
     let awaited = sorted_distinct(waits.map(|event| &event.name).take(MAX_SUGGESTIONS));
@@ -354,7 +354,7 @@ fn signal_form(form: Form<'_>, task: &Record, history: &WorkflowHistory) -> Mark
 
 /// Returns the manual actions that name the task, among the latest 200 of its queue. The audit log cannot be read by
 /// task.
-async fn manual_actions(visit: &Visit, task: &Record) -> Result<Markup, StoreError> {
+async fn manual_actions(visit: &Visit, task: &Record) -> Result<Html, StoreError> {
     let mut entries = visit.client().queue(task.id.queue()).audit(None, 200).await?;
     entries.retain(|entry| entry.task_id().as_ref() == Some(&task.id));
     Ok(html! {
@@ -372,7 +372,7 @@ async fn manual_actions(visit: &Visit, task: &Record) -> Result<Markup, StoreErr
 }
 
 /// Returns the payload with the options beside it, then the result, the checkpoint and the log.
-fn data(visit: &Visit, task: &Record) -> Markup {
+fn data(visit: &Visit, task: &Record) -> Html {
     html! {
         @for (index, (name, json)) in stored_json(task).enumerate() {
             section.section {
@@ -398,13 +398,13 @@ fn data(visit: &Visit, task: &Record) -> Markup {
 }
 
 /// Returns a link to the tasks that have this pair of metadata.
-fn same_pair_link(key: &str, value: &str) -> Markup {
+fn same_pair_link(key: &str, value: &str) -> Html {
     let filter = build!(TaskFilter { meta: Metadata::from_iter([(key, value)]), ..TaskFilter::default() });
     html! { a href=(tasks_link(&filter.to_string())) { code { (key) "=" (value) } } }
 }
 
 /// Returns a link to the tasks of the same group that are unfinished or dead letters.
-fn same_group_link(task: &Record, group: &str) -> Markup {
+fn same_group_link(task: &Record, group: &str) -> Html {
     let filter = build!(TaskFilter {
         queue: vec![task.id.queue().clone()],
         status: [Status::DeadLettered].into_iter().chain(Status::UNFINISHED).collect(),
@@ -415,7 +415,7 @@ fn same_group_link(task: &Record, group: &str) -> Markup {
     html! { a href=(tasks_link(&filter.to_string())) { code { (group) } } }
 }
 
-fn options(task: &Record) -> Markup {
+fn options(task: &Record) -> Html {
     let options = [
         ("Enqueued", Some(absolute(task.enqueued_at))),
         (
