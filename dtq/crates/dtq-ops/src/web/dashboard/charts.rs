@@ -136,7 +136,7 @@ mod tests {
     fn small_values_stay_visible_and_the_current_bar_is_marked() {
         let up = Series::counts("succeeded", [9000, 1, 0, 4500]);
         let down = Series::counts("failed", [1, 0, 9000, 0]);
-        let chart = Bars { up, down, ..Bars::default() }.draw(Row::PLAIN).0;
+        let chart = Bars { up, down, ..Bars::default() }.draw(Row::PLAIN).into_string();
         for path in [r#""up" d="M0.5 30v-22M1.5 30v-1""#, r#""up now" d="M3.5 30v-11""#, r#"d="M0.5 31v2M2.5 31v4""#] {
             assert!(chart.contains(path), "{path} is not in {chart}");
         }

@@ -242,7 +242,8 @@ impl Waterfall<'_> {
                 }
             }
         };
-        html! { @if !details.0.is_empty() { tr.details { td colspan="8" { (details) } } } }
+        let is_empty = details.clone().into_string().is_empty();
+        html! { @if !is_empty { tr.details { td colspan="8" { (details) } } } }
     }
 
     /// Returns true if a task of a step has failed, and will be tried again.
