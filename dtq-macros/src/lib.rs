@@ -35,6 +35,7 @@ mod main_attr;
 mod options;
 mod params;
 mod shared;
+mod signals;
 #[cfg(test)]
 mod snapshots;
 mod subscriber;

@@ -30,6 +30,8 @@ pub(crate) struct Argument {
     pub(crate) each: bool,
     /// `#[arg(default)]`.
     pub(crate) default: bool,
+    /// False for `#[arg(compare = false)]`.
+    pub(crate) is_compared: bool,
     /// `#[arg(alias = "..")]`, any number.
     pub(crate) aliases: Vec<String>,
     /// Its documentation.
@@ -73,7 +75,7 @@ impl Argument {
 /// The names that other frameworks have for `Context` and `Flow`.
 const OTHER_CONTEXTS: &[&str] = &["ActivityContext", "JobContext", "TaskContext", "WfContext", "WorkflowContext"];
 
-const ARG: &OptionTable = &[("default", "default"), ("alias", "alias = \"old_name\"")];
+const ARG: &OptionTable = &[("default", "default"), ("alias", "alias = \"old_name\""), ("compare", "compare = false")];
 
 /// Validates the parameters and the return type of a task's declaration or implementation.
 pub(crate) fn validate_task(sig: &Signature, errors: &mut Errors) -> Vec<Param> {
@@ -205,18 +207,29 @@ fn argument(input: &PatType, errors: &mut Errors) -> Option<Argument> {
         _ => Ident::new("_", input.pat.span()),
     };
     let docs = input.attrs.iter().filter(|attr| attr.path().is_ident("doc")).cloned().collect();
-    let mut argument =
-        Argument { ident, ty: ty.clone(), each: each.is_some(), default: false, aliases: Vec::new(), docs };
+    let mut argument = Argument {
+        ident,
+        ty: ty.clone(),
+        each: each.is_some(),
+        default: false,
+        is_compared: true,
+        aliases: Vec::new(),
+        docs,
+    };
 
     for attr in input.attrs.iter().filter(|attr| attr.path().is_ident("arg")) {
         let Meta::List(list) = &attr.meta else {
-            errors.at(&attr.meta, "write `#[arg(default)]` or `#[arg(alias = \"old_name\")]`");
+            errors
+                .at(&attr.meta, "write `#[arg(default)]`, `#[arg(alias = \"old_name\")]` or `#[arg(compare = false)]`");
             continue;
         };
         for entry in entries::parse(list.tokens.clone(), ARG, errors) {
             if entry.key == "alias" {
                 let alias = entry.require_value(errors).and_then(|value| values::string(value, "the old name", errors));
                 argument.aliases.extend(alias.map(syn::LitStr::value));
+            } else if entry.key == "compare" {
+                let value = entry.require_value(errors).and_then(|value| values::boolean(value, errors));
+                argument.is_compared = value.is_none_or(|value| value.to_string() != "false");
             } else if matches!(entry.value, Value::Flag) {
                 argument.default = true;
             } else {

@@ -121,7 +121,11 @@ pub(crate) fn assign(entry: &Entry, private: &TokenStream, errors: &mut Errors) 
         }
         "max_crashes" => options::value(&name, given, private, errors)?,
         "dead_letter" => values::boolean(given, errors)?,
-        "retention" => values::duration(given, 0, private, errors)?,
+        "retention" => {
+            let retention = values::duration(given, 0, private, errors)?;
+            let field = function::without_lints(&entry.key);
+            return Some(quote!(def.policy.#field = #retention; def.policy.keeps_record = true;));
+        }
         // `timeout` or `ttl`.
         _ => optional_duration(&name, given, private, errors)?,
     };

@@ -4,7 +4,7 @@
 //! arguments, and implements `Task` for it. `snapshots/task.expanded` shows an example.
 
 use proc_macro2::{Ident, Span, TokenStream};
-use quote::{quote, quote_spanned};
+use quote::{ToTokens, quote, quote_spanned};
 use syn::ext::IdentExt;
 use syn::{Expr, FnArg, Path, ReturnType, Type};
 
@@ -16,7 +16,7 @@ use crate::handler::{self, Handler};
 use crate::keys::Keys;
 use crate::options::{set, some};
 use crate::params::{self, Argument, Param};
-use crate::{awaits, options, shared, types, values};
+use crate::{awaits, options, shared, signals, types, values};
 
 pub(crate) const OPTIONS: &OptionTable = &[
     ("name rename task", "name = \"charge\""),
@@ -42,6 +42,7 @@ pub(crate) const OPTIONS: &OptionTable = &[
     ("group_rate", "group_rate = \"10/s\""),
     ("ordered fifo sequence sequential on_dead_letter", "ordered"),
     ("idempotency_key idempotent job_id workflow_id", "idempotency_key = \"order-{order}\""),
+    ("signals", "signals = [APPROVED]"),
     ("inline local", "inline"),
     ("batch batch_size", "batch(size = 100, wait = \"1s\")"),
     ("debounce", "debounce(key = \"{user}\", wait = \"10s\")"),
@@ -54,7 +55,8 @@ pub(crate) const OPTIONS: &OptionTable = &[
     ("crate", "crate = \"path::to::dtq\""),
 ];
 
-const ORDERED: &OptionTable = &[("on_dead_letter hold on_failure", "on_dead_letter = \"release\"")];
+const ORDERED: &OptionTable =
+    &[("name order", "name = \"account\""), ("on_dead_letter hold on_failure", "on_dead_letter = \"release\"")];
 
 const BATCH: &OptionTable =
     &[("size max", "size = 100"), ("wait timeout", "wait = \"1s\""), ("concurrency", "concurrency = 2")];
@@ -76,6 +78,8 @@ struct Task {
     permanent_if: Option<Path>,
     on_failure: Option<Path>,
     effects: OptionEffects,
+    /// The constants of the signals for which it waits.
+    signals: Vec<TokenStream>,
     is_unique: bool,
 }
 
@@ -98,7 +102,9 @@ fn validate_and_expand(input: Input, mut errors: Errors) -> TokenStream {
     let name = function.sig.ident.unraw().to_string();
     let params = params::validate_task(&function.sig, &mut errors);
     let is_broken = is_broken || errors.count() > before;
+    let signals = signals::awaited_in(&function, &params);
     let mut task = Task {
+        signals,
         function,
         params,
         is_broken,
@@ -152,6 +158,19 @@ impl Task {
                 None
             }
             "on_failure" => self.on_failure(entry, errors),
+            "signals" => {
+                match values::peel(entry.require_value(errors)?) {
+                    _ if !params::is_workflow(&self.params) && self.function.body.is_some() => {
+                        errors.at(
+                            &entry.key,
+                            "only a workflow receives signals: take `flow: &Flow`, or remove this option",
+                        );
+                    }
+                    Expr::Array(signals) => self.signals.extend(signals.elems.iter().map(ToTokens::to_token_stream)),
+                    _ => errors.at(&entry.key, format!("write a list of constants: `{}`", entry.example)),
+                }
+                None
+            }
             name if shared::OPTIONS.contains(&name) => shared::assign(entry, &self.private, errors),
             "aliases" | "removed" => {
                 let Expr::Array(names) = values::peel(entry.require_value(errors)?) else {
@@ -203,20 +222,26 @@ impl Task {
         Some(set(&entry.key, &some(batch)))
     }
 
-    /// `ordered`: a flag, or a list with `on_dead_letter`.
+    /// `ordered`: a flag, or a list with the `name` and `on_dead_letter`.
     fn ordered(&mut self, entry: &Entry, errors: &mut Errors) -> Option<TokenStream> {
         let private = &self.private;
         if let Value::Set(value) = &entry.value {
-            errors.at(value, "write `ordered`, or `ordered(on_dead_letter = \"release\")`");
+            errors
+                .at(value, "write `ordered`, `ordered(name = \"account\")` or `ordered(on_dead_letter = \"release\")`");
             return None;
         }
         let fields = entry.fields(ORDERED, errors);
-        let on_dead_letter = match fields.first() {
+        let on_dead_letter = match find(&fields, "on_dead_letter") {
             Some(field) => values::one_of(field.require_value(errors)?, &["release", "hold"], errors)?,
             None => Ident::new("Hold", entry.key.span()),
         };
         self.effects.holds_group = on_dead_letter == "Hold";
-        Some(set(&entry.key, &some(quote!(#private::OnDeadLetter::#on_dead_letter))))
+        let mut def = set(&entry.key, &some(quote!(#private::OnDeadLetter::#on_dead_letter)));
+        if let Some(name) = find(&fields, "name") {
+            let name = some(values::string(name.require_value(errors)?, "a name such as \"account\"", errors)?);
+            def.extend(quote!(def.order = #name;));
+        }
+        Some(def)
     }
 
     /// `on_failure`: the path of a task that takes the failure of this one.
@@ -476,19 +501,10 @@ impl Task {
         let Self { function: Function { sig, .. }, private, name, def, .. } = self;
         let names = self.arguments().map(Argument::name);
         let aliases = self.arguments().flat_map(|argument| &argument.aliases);
-        let secrets = self.arguments().filter(|argument| types::mentions(&argument.ty, "Secret"));
-        let secrets: Vec<_> = secrets.map(Argument::names).collect();
-        let secrets = if secrets.is_empty() {
-            TokenStream::new()
-        } else {
-            quote!(#private::secret_arguments(&mut def, &[#(#secrets),*]);)
-        };
-        let types = self.arguments().map(|argument| {
-            let names = argument.names();
-            let written = types::plain(&argument.ty);
-            let has_default = argument.default;
-            quote!((&[#names], #written, #has_default))
-        });
+        let types = self.arguments().map(|argument| self.argument_type(argument));
+        let signals = &self.signals;
+        let signals = (!signals.is_empty())
+            .then(|| quote!(#private::signals(&mut def, &[#(|| #private::describe_signal(&#signals)),*]);));
         let stored_types = self.stored_types();
         let blocking = sig.asyncness.is_none();
         let kind = match self.function.body {
@@ -506,7 +522,7 @@ impl Task {
             def.arguments = &[#(#names),*];
             def.argument_aliases = &[#(#aliases),*];
             #private::argument_types(&mut def, &[#(#types),*]);
-            #secrets
+            #signals
             #stored_types
             #kind
             #workflow
@@ -514,11 +530,34 @@ impl Task {
         }
     }
 
-    /// Lets the test kit examine the types of the arguments and of the result. The imported `Opaque` trait supplies
+    /// The `ArgumentType` of an argument.
+    fn argument_type(&self, argument: &Argument) -> TokenStream {
+        let private = &self.private;
+        let Argument { ty, is_compared, .. } = argument;
+        let (name, names, written) = (argument.name(), argument.names(), types::plain(ty));
+        let default = if argument.default {
+            let fallback = function::item_of(ty, quote!(#private::Fallback), "fallback");
+            let write = self.call_on(ty, "write", &quote!(&(#fallback as fn() -> #ty)(), #name, __to));
+            some(quote!(|__to| #write))
+        } else {
+            quote!(::core::option::Option::None)
+        };
+        let fields = quote!(names: &[#names], written: #written, default: #default, is_compared: #is_compared);
+        quote!(#private::ArgumentType { #fields })
+    }
+
+    /// Calls a function of the `Argument` trait, at the location of the type.
+    fn call_on(&self, ty: &Type, function: &str, arguments: &TokenStream) -> TokenStream {
+        let private = &self.private;
+        let (_, last) = function::ends(ty);
+        let function = function::item_of(ty, quote!(#private::Argument), function);
+        quote_spanned!(last=> #function(#arguments))
+    }
+
+    /// Lets a program examine the types of the arguments and of the result. The imported `Opaque` trait supplies
     /// `STORED` for a result that does not implement `Deserialize`.
     fn stored_types(&self) -> Option<TokenStream> {
-        // The snapshots of this crate show the code without the feature.
-        if !cfg!(feature = "test-util") || cfg!(test) || self.is_broken {
+        if self.is_broken {
             return None;
         }
         let private = &self.private;
@@ -540,9 +579,7 @@ impl Task {
     fn stored(&self) -> TokenStream {
         let private = &self.private;
         let call = |ty: &Type, function: &str, arguments: TokenStream| {
-            let (_, last) = function::ends(ty);
-            let function = function::item_of(ty, quote!(#private::Argument), function);
-            let call = quote_spanned!(last=> #function(#arguments));
+            let call = self.call_on(ty, function, &arguments);
             quote!(#call?)
         };
         let writes = self.arguments().map(|argument| {

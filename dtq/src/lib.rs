@@ -63,7 +63,9 @@ pub use dtq_runtime::registry;
 ///
 /// - `name: T`: an argument: an owned type that serde can serialize and deserialize. Arguments are stored as a JSON
 ///   object, by name.
-/// - `#[arg(default)] name: T`: an argument that older stored tasks may lack. It is then `T::default()`.
+/// - `#[arg(default)] name: T`: an argument that older stored tasks may lack. It is then `T::default()`, and
+///   a call does not store that value.
+/// - `#[arg(compare = false)] name: T`: an argument in which calls with the same idempotency key may differ.
 /// - `#[arg(alias = "old")] name: T`: an argument that older stored tasks have under another name.
 /// - `#[each] name: Vec<T>`: with `batch`: one `T` from each task of the batch.
 /// - `#[state] name: &T`: shared state that was added with [`App::state`].
@@ -145,7 +147,9 @@ pub use dtq_runtime::registry;
 ///   on several functions, put it on their [`queue!`].
 /// - `group_rate`: the rate limit of each group, for this function alone. Takes a rate such as `"5/s"`.
 /// - `ordered`: each task of a group starts only after the previous one has finished. Takes no value, or
-///   `(on_dead_letter = "release"` or `"hold")`.
+///   `(name = "account", on_dead_letter = "release"` or `"hold")`.
+/// - `signals`: the [signals](Signal) of a workflow whose body does not name them, so that a program without its code
+///   knows which have a [`Secret`]. Takes a list of constants.
 /// - `batch`: the function takes many tasks at once: the argument marked `#[each]` is a `Vec`. Takes
 ///   `(size = 100, wait = "1s", concurrency = 2)`, or a size.
 /// - `debounce`: the task starts once no call with its key has arrived for `wait`. Takes
@@ -234,8 +238,8 @@ pub use dtq_runtime::registry;
 /// the task is reclaimed even after its time to live, because it had started in time.
 ///
 /// # Retention
-/// With `retention = "0s"`, only callers that are already waiting learn how the task ended. Records with the default
-/// retention can be [pruned](Queue::prune) before it ends.
+/// With `retention = "0s"`, only callers that are already waiting learn how the task ended. Records without this
+/// option can be [pruned](Queue::prune) before it ends.
 ///
 /// A requeue of a workflow may need the records of its unsuccessful child workflows, and of steps that succeeded after
 /// a requeue. Those are kept while the workflow is unfinished or can be requeued, for up to 30 days.
@@ -272,6 +276,9 @@ pub use dtq_runtime::registry;
 /// tasks of one group.
 ///
 /// # Ordered groups
+/// The ordered functions of a queue share an order if it has the same `name`, which defaults to the `group` template
+/// without its braces. A worker does not start if two of them have different templates and no `name`.
+///
 /// A task behind an unfinished one has the `waiting` status. It counts towards the queue's depth limit, can be
 /// cancelled, and expires if its `ttl` ends. A call cannot change its queue or priority, or add a delay. To delay or
 /// schedule an ordered task, delay or schedule another task that enqueues it. Ordered tasks do not wait for tasks that
@@ -279,8 +286,8 @@ pub use dtq_runtime::registry;
 ///
 /// A dead letter that holds its group does not expire, and its `on_failure` task runs during the hold. `app status`,
 /// `app doctor` and the dashboard report held groups, and `app queue limits QUEUE` lists them. A requeued task returns
-/// to the front of its group if it was holding the group, and otherwise to the back. A dead letter has released its
-/// unique key, so the same call may have been enqueued behind it. In that case, discard it instead of requeuing it.
+/// to its place in its group, but not ahead of a task that has reached the front meanwhile. A dead letter has released
+/// its unique key, so the same call may have been enqueued behind it. In that case, discard it instead of requeuing it.
 ///
 /// A failed workflow step does not become a dead letter, so an ordered step needs `on_dead_letter = "release"`. To keep
 /// the hold, start the task with [`Flow::enqueue`], and let it send a [`Signal`] back:

@@ -35,12 +35,12 @@ fn conversation(id: TaskId) -> Reply<Handle<String>> {
     Ok(Client::current().map_err(unavailable)?.handle(id))
 }
 
-async fn ask(question: String) -> Reply<Json<TaskId>> {
-    Ok(Json(agent::enqueue(question).await.map_err(unavailable)?.id().clone()))
+async fn ask(question: String) -> Result<Json<TaskId>, EnqueueError> {
+    Ok(Json(agent::enqueue(question).await?.id().clone()))
 }
 
 async fn decide(Path((id, is_approved)): Path<(TaskId, bool)>) -> Reply<()> {
-    conversation(id)?.signal(APPROVAL, is_approved).await.map_err(unavailable)
+    conversation(id)?.signal(APPROVAL, is_approved).await.map_err(|error| (error.status_code(), error.to_string()))
 }
 
 async fn cancel(Path(id): Path<TaskId>) -> Reply<()> {

@@ -12,7 +12,6 @@ mod tasks;
 use std::fs;
 use std::path::Path;
 
-use dtq::prelude::*;
 use tasks::count_folder;
 
 const FILES: usize = 10_000;
@@ -23,12 +22,9 @@ async fn main() -> anyhow::Result<()> {
     if !Path::new(&folder).exists() {
         write_texts(&folder)?;
     }
-    match count_folder::enqueue(folder).await {
-        Ok(counting) => println!("counting: {}", counting.id()),
-        // An earlier run of this program started the workflow.
-        Err(EnqueueError::InProgress { id, .. }) => println!("still counting: {id}"),
-        Err(error) => return Err(error.into()),
-    }
+    // If an earlier run of this program has started the workflow, this is its handle.
+    let counting = count_folder::enqueue(folder).await?;
+    println!("counting: {}", counting.id());
     Ok(())
 }
 

@@ -15,16 +15,15 @@ mod tasks;
 #[allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests;
 
-use dtq::prelude::*;
 use tasks::{CHANGE_PLAN, Plan, subscription};
 
 #[dtq::main]
 async fn main() -> anyhow::Result<()> {
-    match subscription::enqueue(17, 1, Plan::Basic).await {
-        Ok(ended) if ended.is_duplicate() => println!("the subscription of user 17 has ended: {}", ended.id()),
-        Ok(_) => subscription::by_key("17").signal(CHANGE_PLAN, Plan::Team).await?,
-        Err(EnqueueError::InProgress { id, .. }) => println!("user 17 is already subscribed: {id}"),
-        Err(error) => return Err(error.into()),
+    let handle = subscription::enqueue(17, 1, Plan::Basic).await?;
+    if handle.is_duplicate() {
+        println!("user 17 has subscribed before: {}", handle.id());
     }
+    // With its key, the workflow gets this signal once, however often the program runs.
+    handle.signal(CHANGE_PLAN, Plan::Team).idempotency_key("upgrade-1").await?;
     Ok(())
 }

@@ -29,13 +29,13 @@ fn unavailable(error: impl std::error::Error) -> (StatusCode, String) {
 }
 
 /// A real service would take the tenant from the login, and its plan from a database.
-async fn ask(Path((tenant, kind)): Path<(String, String)>, text: String) -> Reply<Json<TaskId>> {
+async fn ask(Path((tenant, kind)): Path<(String, String)>, text: String) -> Result<Json<TaskId>, EnqueueError> {
     let plan = if tenant == "acme" { PAID } else { FREE };
     let handle = match kind.as_str() {
         "summarize" => summarize::enqueue(tenant, text).queue(plan).await,
         _ => translate::enqueue(tenant, text).queue(plan).await,
     };
-    Ok(Json(handle.map_err(unavailable)?.id().clone()))
+    Ok(Json(handle?.id().clone()))
 }
 
 /// A real service would first check that the task belongs to the visitor.

@@ -19,8 +19,10 @@ use tasks::fulfill;
 async fn main() -> anyhow::Result<()> {
     for (order, cents) in [(17, 500), (18, 500_000)] {
         // If the program runs again, the idempotency key finds the existing orders.
-        if let Err(EnqueueError::InProgress { id, .. }) = fulfill::enqueue(order, cents).await {
-            println!("order {order} is in progress: {id}");
+        match fulfill::enqueue(order, cents).await {
+            Ok(handle) => println!("order {order}: {}", handle.id()),
+            Err(EnqueueError::NotSucceeded { id, .. }) => println!("order {order} has failed: {id}"),
+            Err(error) => return Err(error.into()),
         }
     }
     Ok(())

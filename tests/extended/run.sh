@@ -265,7 +265,7 @@ upgrades() {
 }
 
 # The commit whose examples must still work.
-LAST_RELEASE=c88ee72d
+LAST_RELEASE=6c1a6c4b
 
 released-examples() (
     export DTQ_TEST_BOOK="$PWD/target/released-book"

@@ -44,7 +44,7 @@ pub fn run_on_sqlite(check: Check) {
     run(World::sqlite(), check);
 }
 
-/// Runs a check on an empty Postgres store.
+/// Runs a check on an empty Postgres store. Checks reuse stores, except after one that has asked for the schema.
 #[cfg(feature = "standard")]
 pub fn run_on_postgres(check: Check) {
     // Linux gives each server process as much processor time as this whole program, so many busy ones would starve all
@@ -52,12 +52,15 @@ pub fn run_on_postgres(check: Check) {
     static TURNS: std::sync::LazyLock<tokio::sync::Semaphore> = std::sync::LazyLock::new(|| {
         tokio::sync::Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from) + 2)
     });
+    static IDLE: std::sync::Mutex<Vec<World>> = std::sync::Mutex::new(Vec::new());
     let mut turn = None;
     let world = async {
         turn = TURNS.acquire().await.ok();
-        World::postgres().await
+        let idle = IDLE.lock().unwrap().pop();
+        if let Some(world) = idle { world } else { World::postgres().await }
     };
-    run(world, check);
+    let reusable = run(world, check).into_reusable_postgres();
+    IDLE.lock().unwrap().extend(reusable);
 }
 
 /// Runs a check on an empty Redis store. `DTQ_TEST_TOPOLOGY` selects `single` (the default), `sentinel` or `cluster`.

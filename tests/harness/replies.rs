@@ -26,17 +26,14 @@ impl Reply for EnqueueOutcome {
 
     fn id(&self) -> &TaskId {
         match self {
-            Self::New(id)
-            | Self::Existing { id, .. }
-            | Self::Refused(Refusal::InProgress { id, .. } | Refusal::Key { id, .. }) => id,
+            Self::New(id) | Self::Existing { id, .. } | Self::Refused(Refusal::Key { id, .. }) => id,
             Self::Refused(refusal) => panic!("no task stands for this one: {refusal:?}"),
         }
     }
 
     fn with_other_arguments(mut self) -> Self {
         match &mut self {
-            Self::Existing { other_arguments, .. }
-            | Self::Refused(Refusal::InProgress { other_arguments, .. } | Refusal::Key { other_arguments, .. }) => {
+            Self::Existing { other_arguments, .. } | Self::Refused(Refusal::Key { other_arguments, .. }) => {
                 *other_arguments = true;
             }
             _ => panic!("this reply has no arguments: {self:?}"),
@@ -47,12 +44,12 @@ impl Reply for EnqueueOutcome {
 
 /// The reply to a task whose key this task already has, with the same arguments.
 pub fn existing(id: &TaskId) -> EnqueueOutcome {
-    EnqueueOutcome::Existing { id: id.clone(), other_arguments: false }
+    EnqueueOutcome::Existing { id: id.clone(), other_arguments: false, in_progress: false }
 }
 
-/// The rejection of a task whose idempotency key this unfinished task has, with the same arguments.
+/// The reply to a task whose idempotency key this unfinished task has, with the same arguments.
 pub fn in_progress(id: &TaskId) -> EnqueueOutcome {
-    EnqueueOutcome::Refused(Refusal::InProgress { id: id.clone(), other_arguments: false })
+    EnqueueOutcome::Existing { id: id.clone(), other_arguments: false, in_progress: true }
 }
 
 /// The refusal of a task whose key belongs to this task, which cannot stand for it.

@@ -69,7 +69,7 @@ impl World {
     pub async fn suspend(&self, delivery: &Delivery, time: Duration) {
         let workflow = delivery.lease.task_id.clone();
         let value = serde_json::from_str("null").expect("JSON");
-        let signal = SignalRequest { id: workflow.to_string(), workflow, name: "unread".into(), value };
+        let signal = SignalRequest { key: None, id: workflow.to_string(), workflow, name: "unread".into(), value };
         assert_eq!(self.store().signal(signal).await.expect("signal"), SignalOutcome::Stored);
         let suspension = Suspension { until: Some(self.now().plus(time)), wakes: 1, ..Suspension::default() };
         self.settle_to(delivery, Transition::Suspend(suspension), Status::Waiting).await;

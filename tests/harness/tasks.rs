@@ -180,6 +180,13 @@ impl TaskBuilder {
         self
     }
 
+    /// Lets it take its idempotency key from a task that did not succeed.
+    #[must_use]
+    pub fn replacing(mut self) -> Self {
+        self.0.replaces_failed = true;
+        self
+    }
+
     /// Sets a unique key that is owned until the task has finished.
     #[must_use]
     pub fn unique(self, key: impl Into<String>) -> Self {

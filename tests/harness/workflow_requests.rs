@@ -18,6 +18,7 @@ pub fn first_advance(lease: &Lease, tasks: Vec<NewTask>) -> AdvanceRequest {
         read: HistoryCursor::default(),
         writes: 0,
         handled_signals: 0,
+        awaited_signals: Vec::new(),
         closes_after: None,
         has_unreadable_signals: false,
         unless_cancelled: false,

@@ -37,7 +37,8 @@ enum Database {
     /// An in-memory store, which all handles share.
     Memory(SqliteStore),
     #[cfg(feature = "standard")]
-    Postgres(crate::PostgresSchema),
+    /// With the calls of the world's own store.
+    Postgres(crate::PostgresSchema, Arc<dtq_postgres::CallCounts>),
 }
 
 /// Only the tiers that may use a server have these constructors.
@@ -45,18 +46,30 @@ enum Database {
 impl World {
     /// A store in a Postgres schema of its own.
     pub async fn postgres() -> Self {
-        Self::at(Home::Sql(Database::Postgres(crate::PostgresSchema::create()), ManualClock::new())).await
+        Self::at(Home::Sql(Database::postgres(), ManualClock::new())).await
+    }
+
+    /// Deletes the data of a Postgres store, and returns the world if another check can use it. Its sessions then
+    /// still have their plans, which take longer to make than most checks.
+    pub(crate) fn into_reusable_postgres(mut self) -> Option<Self> {
+        let Home::Sql(Database::Postgres(schema, calls), clock) = &self.home else { return None };
+        let is_idle = Arc::strong_count(&self.store) == 1 && calls.in_flight.load(Ordering::Relaxed) == 0;
+        let is_reusable = is_idle && !*self.has_exposed_server.get_mut() && schema.empty();
+        clock.set(Clock::System.now());
+        is_reusable.then_some(self)
     }
 
     /// The same Postgres store, opened with another URL and other options.
     pub fn through(self, url: &str, options: dtq::PostgresOptions) -> Self {
         let Home::Sql(_, clock) = &self.home else { panic!("this world is not on Postgres") };
-        Self { store: open_postgres(url, options, clock), ..self }
+        Self { store: open_postgres(url, options, clock), has_exposed_server: true.into(), ..self }
     }
 
     /// The schema of the store, if that is on Postgres.
     pub fn schema(&self) -> Option<&crate::PostgresSchema> {
-        if let Home::Sql(Database::Postgres(schema), _) = &self.home { Some(schema) } else { None }
+        let Home::Sql(Database::Postgres(schema, _), _) = &self.home else { return None };
+        self.has_exposed_server.store(true, Ordering::Relaxed);
+        Some(schema)
     }
 
     /// A store on a redis-server of its own.
@@ -143,9 +156,7 @@ impl World {
         let home = match home {
             Home::Sql(Database::File(_), clock) => Home::Sql(Database::File(temp_dir()), clock),
             #[cfg(feature = "standard")]
-            Home::Sql(Database::Postgres(_), clock) => {
-                Home::Sql(Database::Postgres(crate::PostgresSchema::create()), clock)
-            }
+            Home::Sql(Database::Postgres(..), clock) => Home::Sql(Database::postgres(), clock),
             Home::Sql(Database::Memory(_), clock) => Home::memory(clock),
             Home::Redis(servers) => {
                 servers.primaries().iter().for_each(|server| server.command(&["FLUSHALL"]));
@@ -189,7 +200,7 @@ impl World {
     pub fn is_postgres(&self) -> bool {
         match &self.home {
             #[cfg(feature = "standard")]
-            Home::Sql(Database::Postgres(_), _) => true,
+            Home::Sql(Database::Postgres(..), _) => true,
             _ => false,
         }
     }
@@ -206,7 +217,10 @@ impl World {
     pub fn place(&self) -> String {
         match &self.home {
             #[cfg(feature = "standard")]
-            Home::Sql(Database::Postgres(schema), _) => schema.url(),
+            Home::Sql(Database::Postgres(schema, _), _) => {
+                self.has_exposed_server.store(true, Ordering::Relaxed);
+                schema.url()
+            }
             Home::Sql(Database::File(_), _) => self.file().to_string_lossy().into_owned(),
             Home::Sql(Database::Memory(_), _) => panic!("other processes cannot open an in-memory store"),
             Home::Redis(servers) => servers.worker_url(),
@@ -261,6 +275,13 @@ impl World {
     }
 }
 
+#[cfg(feature = "standard")]
+impl Database {
+    fn postgres() -> Self {
+        Self::Postgres(crate::PostgresSchema::create(), Arc::default())
+    }
+}
+
 impl Home {
     fn memory(clock: ManualClock) -> Self {
         let options = SqliteOptions::default().clock(Clock::Manual(clock.clone()));
@@ -274,7 +295,9 @@ impl Home {
                 Arc::new(SqliteStore::open(dir.path().join("dtq.db"), options).expect("open the file"))
             }
             #[cfg(feature = "standard")]
-            Self::Sql(Database::Postgres(schema), clock) => open_postgres(&schema.url(), Default::default(), clock),
+            Self::Sql(Database::Postgres(schema, calls), clock) => {
+                open_postgres(&schema.url(), dtq::PostgresOptions::default().count_calls(calls.clone()), clock)
+            }
             Self::Sql(Database::Memory(store), _) => Arc::new(store.clone()),
             Self::Redis(servers) => {
                 let options = RedisOptions::default().response_timeout(STORE_TIMEOUT).connect_timeout(STORE_TIMEOUT);

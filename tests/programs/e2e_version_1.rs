@@ -36,7 +36,7 @@ async fn journey(flow: &Flow, photo: u64) -> Result<u64, TaskError> {
     Ok(flow.run(old_name::enqueue(photo)).await?)
 }
 
-/// Gets an argument with a default, which changes its key.
+/// Its argument gets another name, which changes its key.
 #[dtq::task(unique)]
 async fn index(_page: u64) {}
 

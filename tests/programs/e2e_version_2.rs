@@ -69,7 +69,7 @@ async fn journey(flow: &Flow, photo: u64) -> Result<u64, TaskError> {
 }
 
 #[dtq::task(unique)]
-async fn index(_page: u64, #[arg(default)] _depth: u8) {}
+async fn index(#[arg(alias = "page")] _number: u64) {}
 
 #[dtq::task(idempotency_key = "bill-{order}")]
 async fn bill(_order: u64) {}

@@ -175,7 +175,7 @@ async fn produce(key: String) -> Result<(), TaskError> {
     loop {
         match (&mut call).await {
             Ok(handle) if !handle.is_duplicate() => return Ok(report(&folder, "made")?),
-            Ok(_) | Err(EnqueueError::InProgress { .. }) => return Ok(report(&folder, "known")?),
+            Ok(_) => return Ok(report(&folder, "known")?),
             Err(_) => report(&folder, "no answer")?,
         }
         tokio::time::sleep(Duration::from_millis(20)).await;

@@ -252,6 +252,8 @@ impl Generator {
                 2 => Group(this.pick(&[1, 2])),
                 1 => OwnArguments,
                 1 => Padded,
+                2 => Replace,
+                2 => WithSecret(this.pick(&[0, 1])),
                 2 => Many(this.pick(&[0, 2, 3])),
                 2 => Delay(this.pick(&[1, 10, HOUR])),
                 1 => At(this.pick(&[1, 10])),

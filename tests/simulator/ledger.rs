@@ -49,6 +49,8 @@ pub(crate) struct Ledger {
     pub(crate) rate_limited: BTreeSet<FunctionId>,
     /// The functions that have had a call with a timeout or a time to live of its own.
     pub(crate) with_own_timeout: BTreeSet<FunctionId>,
+    /// The values of the signals that were listed as dead letters.
+    pub(crate) kept_signals: BTreeSet<Tick>,
     pub(crate) violations: Vec<Violation>,
 }
 
@@ -74,6 +76,10 @@ pub(crate) struct CallEntry {
     pub(crate) has_own_arguments: bool,
     /// True if its task refuses one of its options, in any version that has made the call.
     pub(crate) is_invalid: bool,
+    /// A text that is equal for equal arguments.
+    pub(crate) arguments: String,
+    /// True if it replaces a task with its key that did not succeed.
+    pub(crate) replaces: bool,
     pub(crate) has_dropped_itself: bool,
     /// True if it is a step with a compensation, and an execution has gone on without its result.
     pub(crate) may_have_lost: bool,
@@ -141,6 +147,8 @@ pub(crate) struct TaskEntry {
     pub(crate) name: Option<String>,
     /// True if the reply to a direct call said that it created this task.
     pub(crate) is_created_directly: bool,
+    /// True if it is the dead letter of a call that its key has refused. It has no `on_failure` task and no order.
+    pub(crate) is_refusal: bool,
     /// When it was first seen with that label.
     pub(crate) identified: Option<Tick>,
     /// If a workflow created it: the number of calls that the workflow had made before.

@@ -19,19 +19,19 @@ use dtq_tests::{cases, first_seed};
 #[test]
 fn generated_scenarios_keep_the_promises() {
     let threads = std::thread::available_parallelism().map_or(1, Into::into);
-    search::search(generate::scenario, platform::simulated::run, first_seed()..first_seed() + cases(24), threads);
+    search::search(generate::scenario, platform::simulated::run, first_seed()..first_seed() + cases(160), threads);
 }
 
 #[test]
 fn generated_sagas_keep_the_promises() {
     let threads = std::thread::available_parallelism().map_or(1, Into::into);
-    search::search(generate::saga_scenario, platform::simulated::run, first_seed()..first_seed() + cases(8), threads);
+    search::search(generate::saga_scenario, platform::simulated::run, first_seed()..first_seed() + cases(20), threads);
 }
 
 #[test]
 fn generated_inline_steps_keep_the_promises() {
     let threads = std::thread::available_parallelism().map_or(1, Into::into);
-    let seeds = first_seed()..first_seed() + cases(8);
+    let seeds = first_seed()..first_seed() + cases(20);
     search::search(generate::scenario_with_inline_steps, platform::simulated::run, seeds, threads);
 }
 

@@ -162,6 +162,10 @@ parts! {
         At(u64),
         /// Overrides an option of the task.
         With(TaskOption),
+        /// Replaces a task with its idempotency key that did not succeed.
+        Replace,
+        /// Gives the call one of several secrets.
+        WithSecret(u8),
         /// Names the step.
         Named,
     }

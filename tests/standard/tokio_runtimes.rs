@@ -26,7 +26,9 @@ fn runtime() -> Runtime {
 }
 
 fn connect(w: &World, runtime: &Runtime) -> Client {
-    runtime.block_on(async { Client::connect(&ProgramFixture::new(w).url).unwrap() })
+    runtime
+        .block_on(async { Client::connect(&ProgramFixture::new(w).url).unwrap() })
+        .with_key_ring(dtq::KeyRing::unencrypted())
 }
 
 /// Returns a number from the INFO reply of a Redis server. The call itself opens one connection.
@@ -64,7 +66,8 @@ async fn each_runtime_keeps_one_connection(w: &World) {
 
 async fn a_result_arrives_while_other_runtimes_idle(w: &World) {
     // All clients use the clock of the machine.
-    let fixture = WorkerFixture { client: ProgramFixture::new(w).client, ..WorkerFixture::new(w) };
+    let client = ProgramFixture::new(w).client.with_key_ring(dtq::KeyRing::unencrypted());
+    let fixture = WorkerFixture { client, ..WorkerFixture::new(w) };
     let worker = fixture.worker().await;
     block_in_place(|| {
         let runtimes: Vec<_> = (0..RUNTIMES).map(|_| runtime()).collect();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq::store::{
-    EnqueueOutcome, Heartbeat, Member, OutboxRow, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, Refusal, RelayOutcome,
+    EnqueueOutcome, Heartbeat, Member, OutboxRow, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, RelayOutcome,
 };
 use dtq::types::limits::LimitChanges;
 use dtq::types::outbox::RelayInfo;
@@ -96,7 +96,7 @@ async fn a_row_that_another_task_absorbed_stays_absorbed(w: &World) {
     assert!(matches!(
         outcomes[..],
         [
-            RelayOutcome::Enqueue(EnqueueOutcome::Refused(Refusal::InProgress { .. })),
+            RelayOutcome::Enqueue(EnqueueOutcome::Existing { in_progress: true, .. }),
             RelayOutcome::Enqueue(EnqueueOutcome::Existing { .. })
         ]
     ));

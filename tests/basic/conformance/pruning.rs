@@ -196,6 +196,7 @@ async fn succeeded_with(w: &World, mut task: TaskBuilder, part: Part) -> TaskId 
         }
         Part::History => {
             let advance = AdvanceRequest {
+                awaited_signals: Vec::new(),
                 lease: report.lease,
                 read: Default::default(),
                 writes: 0,

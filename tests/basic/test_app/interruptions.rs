@@ -131,10 +131,8 @@ async fn a_child_that_is_enqueued_twice() {
     #[dtq::task]
     async fn fan_out(is_fixed: bool) -> Result<(), TaskError> {
         let child = apply::enqueue("child".into());
-        match if is_fixed { child.idempotency_key("child-1") } else { child }.await {
-            Ok(_) | Err(EnqueueError::InProgress { .. }) => Ok(()),
-            Err(error) => Err(error.into()),
-        }
+        if is_fixed { child.idempotency_key("child-1") } else { child }.await?;
+        Ok(())
     }
     let test =
         |is_fixed| has_effects(Interruptions::new().trust::<fan_out>(), move || fan_out::enqueue(is_fixed), &["child"]);

@@ -41,8 +41,7 @@ async fn a_shared_step_is_cancelled_only_with_its_last_owner(w: &World) {
     cancel(&fixture, &first).await;
 
     let (first, joined) = closing(&fixture, 2).await;
-    let refusal = step_close::enqueue(2, false).on(&fixture.client).await.unwrap_err();
-    assert!(matches!(refusal, EnqueueError::InProgress { .. }), "{refusal}");
+    assert_eq!(step_close::enqueue(2, false).on(&fixture.client).await.unwrap().id(), &joined);
     cancel(&fixture, &first).await;
     assert!(w.record(&joined).await.policy.dead_letter, "the plain caller would not see a failure otherwise");
 

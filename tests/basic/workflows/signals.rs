@@ -314,6 +314,7 @@ async fn the_store_refuses_an_ending_that_has_missed_a_signal(w: &World) {
     handle.signal(NUMBER, 1).await.unwrap();
     for (seen, is_applied) in [(0, false), (1, true)] {
         let ending = dtq::store::AdvanceRequest {
+            awaited_signals: Vec::new(),
             lease: lease.clone(),
             read: Default::default(),
             writes: 0,

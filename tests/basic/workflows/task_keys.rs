@@ -52,7 +52,7 @@ async fn a_workflow_that_has_continued_as_new_still_knows_its_call(w: &World) {
     let call = |month| flow_renewed::enqueue(7, month).on(&fixture.client);
     let handle = call(1).await.unwrap();
     waits_for(&handle, "signal go").await;
-    assert!(matches!(call(1).await, Err(EnqueueError::InProgress { .. })));
+    assert_eq!(call(1).await.unwrap().id(), handle.id());
     assert!(matches!(call(3).await, Err(EnqueueError::OtherArguments { .. })));
 
     handle.signal(GO, ()).await.unwrap();

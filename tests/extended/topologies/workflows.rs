@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use dtq::RunningWorker;
 use dtq::prelude::*;
 use dtq::types::{QueueStats, Status};
-use dtq::{EnqueueError, RunningWorker};
 use dtq_tests::{Cluster, Probe, TIMEOUT, WorkerFixture, World, eventually, replication};
 
 use super::{QUEUES, config, gated_anywhere, store, worker};
@@ -305,7 +305,7 @@ async fn a_running_orphan_finishes_and_keeps_its_key() {
 
     let same_key = gated_anywhere::enqueue("step".into()).queue("a").idempotency_key("step");
     let reply = same_key.on(&orphaned.client).await;
-    let Err(EnqueueError::InProgress { id, .. }) = reply else { panic!("the key is free: {reply:?}") };
+    let id = reply.ok().filter(Handle::is_duplicate).expect("the key is taken").id().clone();
     let record = orphaned.client.store().get(&id).await.unwrap().unwrap();
     assert_eq!((record.status, record.cancel_requested), (Status::Running, false));
     orphaned.run_steps().await;

@@ -1,4 +1,5 @@
 # The steps that CHANGELOG.md lists since the last release, as edits of that release's README and book. A release empties it.
 
-# A workflow that reaches its timeout fails.
-s/(workflow\.status\(\)\.await\.unwrap\(\), Some\(dtq::types::Status::)Cancelled/\1DeadLettered/
+# The same call again returns its task.
+/Err\(EnqueueError::InProgress \{ id, \.\. \}\) =>/d
+s/matches!\(second, Err\(EnqueueError::InProgress \{ \.\. \}\)\)/second.unwrap().is_duplicate()/

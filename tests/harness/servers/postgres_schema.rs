@@ -97,6 +97,27 @@ impl PostgresSchema {
         format!("postgres://dtq@127.0.0.1:{port}/{1}?schema={0}&application_name={0}", self.name, self.database.name)
     }
 
+    /// Deletes all rows. Returns false if a transaction is in the way.
+    pub(crate) fn empty(&self) -> bool {
+        self.database.admin.try_run(&self.emptying()).is_ok()
+    }
+
+    /// Returns the script for that. Its locks wait for the last transaction of a store.
+    fn emptying(&self) -> String {
+        format!(
+            "SET LOCAL lock_timeout = 500; SET LOCAL search_path = {0}; LOCK TABLE {1}; {2}
+             SELECT setval(oid, 1, false) FROM pg_class WHERE relnamespace = '{0}'::regnamespace AND relkind = 'S'",
+            self.name,
+            self.tables().join(", "),
+            self.tables().iter().map(|table| format!("DELETE FROM {table};")).collect::<String>(),
+        )
+    }
+
+    /// Returns the URL of its database for a superuser.
+    pub fn admin_url(&self) -> String {
+        admin_url(&self.database.name)
+    }
+
     /// Opens a superuser's session that finds the tables without their schema.
     pub fn session(&self) -> SqlSession {
         SqlSession::open(&format!("{}?options=-csearch_path%3D{}", admin_url(&self.database.name), self.name))
@@ -119,14 +140,8 @@ fn reuse(old: &str, new: &str) -> String {
 impl Drop for PostgresSchema {
     fn drop(&mut self) {
         let name = &self.name;
-        // A store that still runs does not find the renamed schema. The locks wait for its last transaction.
-        let script = format!(
-            "SET LOCAL lock_timeout = 500; SET LOCAL search_path = {name}; LOCK TABLE {}; {}
-             SELECT setval(oid, 1, false) FROM pg_class WHERE relnamespace = '{name}'::regnamespace AND relkind = 'S';
-             ALTER SCHEMA {name} RENAME TO was_{name}",
-            self.tables().join(", "),
-            self.tables().iter().map(|table| format!("DELETE FROM {table};")).collect::<String>(),
-        );
+        // A store that still runs does not find the renamed schema.
+        let script = format!("{}; ALTER SCHEMA {name} RENAME TO was_{name}", self.emptying());
         if self.database.admin.try_run(&script).is_ok() {
             UNUSED.lock().unwrap().push((name.clone(), Arc::clone(&self.database)));
         }

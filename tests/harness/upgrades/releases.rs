@@ -65,9 +65,12 @@ impl Release {
         fs::create_dir_all(package.join("src")).unwrap();
         fs::write(package.join("Cargo.toml"), MANIFEST).unwrap();
         let has_inline_steps = self.folder.join("docs/guide/inline-steps.md").exists();
+        let has_once_scopes =
+            fs::read_to_string(self.folder.join("CHANGELOG.md")).is_ok_and(|log| log.contains("once_shared"));
         for source in fs::read_dir(workspace_dir().join("tests/programs/e2e_upgrade")).unwrap().map(Result::unwrap) {
             let code = fs::read_to_string(source.path()).unwrap();
             let code = if has_inline_steps { code } else { code.replace("task(inline, ", "task(") };
+            let code = if has_once_scopes { code } else { code.replace("once_shared", "once") };
             fs::write(package.join("src").join(source.file_name()), code).unwrap();
         }
 

@@ -214,7 +214,7 @@ changes! {
     add_option_to_key: "prevents a rollback"
         { [unique] (_id: u32) {} call(1) }
         { [unique] (_id: u32, _note: Option<u8>) {} call(1, None) }
-    add_default_to_key: "breaking"
+    add_default_to_key: "prevents a rollback"
         { [unique] (_id: u32) {} call(1) }
         { [unique] (_id: u32, #[arg(default)] _note: u8) {} call(1, 0) }
     add_field_to_key: "breaking"
@@ -222,7 +222,7 @@ changes! {
         { [unique] (_items: Vec<Item>) {} call(vec![Item { id: 1, n: None }]) struct Item { id: u8, n: Option<u8> } }
     add_default_beside_key: "prevents a rollback"
         { [unique = "a-{id}"] (_id: u32) {} call(1) }
-        { [unique = "a-{id}"] (_id: u32, #[arg(default)] _note: u8) {} call(1, 0) }
+        { [unique = "a-{id}"] (_id: u32, #[arg(default)] _note: u8) {} call(1, 1) }
     rename_argument_of_key: "prevents a rollback"
         { [unique = "a-{id}"] (_id: u32) {} call(1) }
         { [unique = "a-{order}"] (#[arg(alias = "id")] _order: u32) {} call(1) }

@@ -62,7 +62,7 @@ async fn alert(failed: FailedTask<watched>) {
 
 #[dtq::task]
 pub(crate) async fn resumes(ctx: &Context) -> Result<String, TaskError> {
-    let result = ctx.once("charge", 12 * LONG, || perform("once", Act::Succeeds)).await?;
+    let result = ctx.once_shared("charge", 12 * LONG, || perform("once", Act::Succeeds)).await?;
     let checkpoint = ctx.last_checkpoint::<u32>()?;
     ctx.checkpoint(&7)?;
     ctx.flush().await?;

@@ -186,10 +186,16 @@ impl Driver<'_> {
         self.select(target, |task| is_workflow(&task.id)).filter(is_workflow)
     }
 
-    /// Sends a signal with a value that no other signal has.
+    /// Sends a signal with a value that no other signal has. Every other one has a key, and comes twice.
     async fn send_signal(&self, workflow: &TaskId, signal: u8) -> Checked {
         let value = self.run.ledger().note(format!("signal {signal} to {workflow}"));
-        if self.send(self.client.signal(workflow, program::signal(signal), value)).await? {
+        let call = || self.client.signal(workflow, program::signal(signal), value);
+        let keyed = || call().idempotency_key(value.to_string());
+        let has_key = value.is_multiple_of(2);
+        if self.send(if has_key { keyed() } else { call() }).await? {
+            if has_key && !self.send(keyed()).await? {
+                self.report(Promise::RepeatedCallsAreHarmless, format!("signal {value} was refused the second time"));
+            }
             self.run.ledger().task(workflow).signals.push((signal, value));
         }
         Ok(())
@@ -216,6 +222,9 @@ impl Driver<'_> {
         let failed =
             |error: &dyn std::fmt::Display| Violation::new(Promise::CommandsWork, format!("{arguments:?}: {error}"));
         let output = dtq::run_command(self.client, &app, &arguments).await.map_err(|error| failed(&error))?;
+        if output.contains(program::SECRET) {
+            self.report(Promise::SecretsStayHidden, output.clone());
+        }
         output.lines().map(|line| serde_json::from_str(line).map_err(|error| failed(&error))).collect()
     }
 

@@ -428,6 +428,10 @@ impl Driver<'_> {
         if let Some(behaviour) = arguments.pointer_mut("/input/behaviour") {
             behaviour.take();
         }
+        // The record has only the stored form of a secret.
+        if let Some(input) = arguments.get_mut("input").and_then(serde_json::Value::as_object_mut) {
+            input.remove("token");
+        }
         // Every payload has the argument that only some versions take, and the others would reject its name.
         if let Some(arguments) = arguments.as_object_mut() {
             arguments.retain(|_, value| !value.is_null());

@@ -3,7 +3,7 @@
 use dtq::EventQuery;
 use dtq::admin::Tasks;
 use dtq::types::event::EventKind;
-use dtq::types::{ErrorKind, Status, TaskId, TaskSummary};
+use dtq::types::{Attempt, ErrorKind, Status, TaskId, TaskSummary};
 use dtq_tests::queue;
 
 use super::Driver;
@@ -27,6 +27,8 @@ impl Driver<'_> {
         for task in self.listing.iter().filter(|task| previous.iter().all(|known| known.id != task.id)) {
             if let Some(record) = self.client.get(&task.id).await? {
                 program::identify(&mut self.run.ledger(), &record.id, &record.task, &record.payload, &record.metadata);
+                let is_refusal = |first: &Attempt| first.failure.message.starts_with("its key belongs to task");
+                self.run.ledger().task(&record.id).is_refusal = record.attempts.first().is_some_and(is_refusal);
             }
         }
         self.note_unknown_tasks(&events);

@@ -58,8 +58,9 @@ impl Server for Postgres {
         let calls = Arc::<CallCounts>::default();
         let options =
             PostgresOptions::default().response_timeout(PATIENCE).connect_timeout(PATIENCE).count_calls(calls.clone());
-        let client =
-            Client::postgres(&self.schema.url_at(port), options.clock(Clock::Manual(self.clock.clone()))).unwrap();
+        let client = Client::postgres(&self.schema.url_at(port), options.clock(Clock::Manual(self.clock.clone())))
+            .unwrap()
+            .with_key_ring(dtq::KeyRing::unencrypted());
         Connection { client, is_busy: Box::new(move || calls.in_flight.load(Ordering::Relaxed) > 0) }
     }
 

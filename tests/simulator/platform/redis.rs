@@ -30,7 +30,9 @@ impl Server for Redis {
 
     fn connect(&self, port: u16) -> Connection {
         let options = RedisOptions::default().response_timeout(PATIENCE).connect_timeout(PATIENCE);
-        let client = Client::redis(&format!("redis://127.0.0.1:{port}"), options).unwrap();
+        let client = Client::redis(&format!("redis://127.0.0.1:{port}"), options)
+            .unwrap()
+            .with_key_ring(dtq::KeyRing::unencrypted());
         Connection { client, is_busy: Box::new(|| false) }
     }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dtq::types::{Metadata, TaskId, Timestamp};
-use dtq::{CallMany, Client, EnqueueError, Handle, Idempotency, Task};
+use dtq::{CallMany, Client, EnqueueError, Handle, Idempotency, Secret, Task};
 use dtq_tests::SimulatedDatabase;
 use serde::{Deserialize, Serialize};
 
@@ -15,8 +15,11 @@ use super::functions::asynchronous;
 use super::{Definition, Run, function_named};
 use crate::ledger::{CallEntry, Label, Ledger, Origin, Reply, Role};
 use crate::platform::transaction::Transaction;
-use crate::promises::Promise;
+use crate::promises::{Promise, check_repetition};
 use crate::scenario::{Behaviour, Call, CallOption, Function, FunctionId, Kind, TaskOption, Version, find};
+
+/// Every secret begins with this text.
+pub(crate) const SECRET: &str = "t0ps3cret";
 
 /// The arguments that all functions take, besides their key and their group.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -28,6 +31,8 @@ pub(crate) struct Input {
     /// Set in the second round of a workflow: the detached calls of the first.
     pub(super) earlier_calls: Option<Vec<Label>>,
     pub(super) padding: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) token: Option<Secret<String>>,
 }
 
 impl Input {
@@ -97,6 +102,7 @@ macro_rules! with_options {
             call = match *option {
                 CallOption::Delay(delay) => call.delay(seconds(delay)),
                 CallOption::At(delay) => call.at(prepared.now.plus(seconds(delay))),
+                CallOption::Replace if prepared.definition.function.has_idempotency_key() => call.replace_failed(),
                 CallOption::With(TaskOption::InQueue(queue)) => call.queue(queue.name()),
                 CallOption::With(TaskOption::Priority(level)) => call.priority(level),
                 CallOption::With(TaskOption::MaxAttempts(_)) if prepared.definition.def.workflow => call,
@@ -168,6 +174,8 @@ impl Prepared<'_> {
                 is_ambiguous: false,
                 has_own_arguments: self.has_own_arguments(),
                 is_invalid: false,
+                arguments: self.describe_arguments(label),
+                replaces: self.options.contains(&CallOption::Replace),
                 has_dropped_itself: false,
                 may_have_lost: false,
                 timeout,
@@ -231,6 +239,9 @@ impl Prepared<'_> {
             behaviour: find!(self.options, CallOption::Does(behaviour) => behaviour),
             earlier_calls: None,
             padding: if self.options.contains(&CallOption::Padded) { " ".repeat(1000) } else { String::new() },
+            // The call of a schedule has no label, and cannot have a secret.
+            token: find!(self.options, CallOption::WithSecret(n) => Secret::new(format!("{SECRET} {n}")))
+                .filter(|_| label.is_some()),
         };
         asynchronous {
             key: self.key(),
@@ -238,6 +249,12 @@ impl Prepared<'_> {
             input,
             added: self.definition.has_added_argument.then_some(1),
         }
+    }
+
+    /// Returns a text that is equal for equal arguments.
+    fn describe_arguments(&self, label: &Label) -> String {
+        let asynchronous { key, group, input, added } = self.arguments(Some(label));
+        format!("{key} {group} {input:?} {:?} {added:?}", input.token.as_ref().map(Secret::expose))
     }
 
     pub(crate) fn call(&self) -> dtq::Call<asynchronous> {
@@ -305,6 +322,7 @@ impl Prepared<'_> {
 }
 
 fn record_reply(ledger: &mut Ledger, label: &str, result: Result<Handle<String>, EnqueueError>) {
+    check_repetition(ledger, label, &result);
     match result {
         Ok(handle) if handle.is_duplicate() => ledger.reply(label, Reply::Joined(handle.id().clone())),
         Ok(handle) => {
@@ -312,8 +330,6 @@ fn record_reply(ledger: &mut Ledger, label: &str, result: Result<Handle<String>,
             ledger.task(handle.id()).is_created_directly = true;
             ledger.reply(label, Reply::Created);
         }
-        // The book tells callers to treat this error as a success.
-        Err(EnqueueError::InProgress { id, .. }) => ledger.reply(label, Reply::Joined(id)),
         Err(EnqueueError::Store { cause, .. }) if cause.may_be_applied() => {}
         Err(_) => ledger.reply(label, Reply::Refused),
     }

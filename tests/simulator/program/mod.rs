@@ -23,7 +23,7 @@ use dtq::{App, Task, TaskDef};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use calls::{Input, Prepared, identify};
+pub(crate) use calls::{Input, Prepared, SECRET, identify};
 pub(crate) use functions::{MAX_RESULT, ON_PURPOSE};
 pub(crate) use workflow::signal;
 
@@ -271,7 +271,9 @@ fn definition(function: &Function, failure_handler: &'static TaskDef, speed: u32
             TaskOption::LinearBackoff(step) => def.backoff = Backoff::linear(seconds(step), seconds(600)),
             TaskOption::Timeout(timeout) => def.policy.timeout = Some(seconds(timeout) / speed),
             TaskOption::Ttl(ttl) => def.policy.ttl = Some(seconds(ttl)),
-            TaskOption::Retention(retention) => def.policy.retention = seconds(retention),
+            TaskOption::Retention(retention) => {
+                (def.policy.retention, def.policy.keeps_record) = (seconds(retention), true);
+            }
             TaskOption::NoDeadLetter => def.policy.dead_letter = false,
             TaskOption::OnFailure => def.on_failure = Some(failure_handler),
             TaskOption::Concurrency(limit) => def.concurrency = Some(limit),

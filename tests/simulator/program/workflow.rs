@@ -83,7 +83,6 @@ async fn interpret(flow: &Flow, version: Version, keys: (u8, u8), input: Input) 
     let [detached, declared, notes] = [&state.detached, &declared, &state.notes].map(|words| words.join(" "));
     let report = format!("{} {detached} {DECLARED} {declared} {notes}", flow.id());
     match ended {
-        Ok(()) if matches!(commands.last(), Some(Command::Listen(_))) => Ok(format!("{report} listened")),
         Ok(()) => Ok(report),
         Err(Failed) if state.has_given_up => {
             let mut ledger = run.ledger();

@@ -61,7 +61,8 @@ pub(super) fn check(run: &Run, ledger: &Ledger) -> Vec<Violation> {
             run.versions_of(call.function.id).all(|function| function.options.contains(&TaskOption::OnFailure))
         });
         // An `on_failure` task has no label, so one that was cancelled is anonymous.
-        let at_least = if handles_failures { failures.saturating_sub(anonymous.clone().count()) } else { 0 };
+        let at_least =
+            if handles_failures && !task.is_refusal { failures.saturating_sub(anonymous.clone().count()) } else { 0 };
         if !(at_least..=failures).contains(&task.failure_handlers.len()) {
             report(
                 Promise::FailuresAreHandledOnce,

@@ -2,11 +2,13 @@
 
 use dtq::types::event::EventKind;
 use dtq::types::{Status, TaskSummary};
+use dtq_core::store::UNREAD_SIGNAL;
 
+use super::repetitions::check_dead_letters;
 use super::sagas::may_have_committed;
 use super::{Promise, Violation};
-use crate::ledger::{CallEntry, Event, Ledger, Origin, Role};
-use crate::program::Run;
+use crate::ledger::{CallEntry, Event, Ledger, Origin, Role, Tick};
+use crate::program::{Run, SECRET};
 use crate::scenario::Mode;
 
 /// Checks a listing of all tasks.
@@ -15,7 +17,11 @@ pub(crate) fn check_listing(run: &Run, listing: &[TaskSummary]) {
     let unfinished = listing.iter().filter(|task| !task.status.is_terminal());
     let tasks: Vec<_> = unfinished.filter_map(|task| Some((task, ledger.call_of(&task.id)?))).collect();
 
-    let mut violations = [keys(run, &ledger, &tasks), steps(&ledger, &tasks)].concat();
+    let mut violations =
+        [keys(run, &ledger, &tasks), steps(&ledger, &tasks), check_dead_letters(&ledger, listing)].concat();
+    for task in listing.iter().filter(|task| format!("{task:?}").contains(SECRET)) {
+        violations.push(Violation::new(Promise::SecretsStayHidden, format!("{task:?}")));
+    }
     for task in listing.iter().filter(|task| task.policy.max_attempts.is_some_and(|limit| task.attempt > limit)) {
         violations.push(Violation::new(Promise::LimitsHold, format!("{} is in attempt {}", task.id, task.attempt)));
     }
@@ -24,6 +30,10 @@ pub(crate) fn check_listing(run: &Run, listing: &[TaskSummary]) {
             .push(Violation::new(Promise::ListingsAreConsistent, format!("{} is {}, but waits", task.id, task.status)));
     }
     ledger.violations.extend(violations);
+    for letter in listing.iter().filter(|task| task.task == UNREAD_SIGNAL) {
+        let signal: serde_json::Value = serde_json::from_str(&letter.payload_preview).unwrap();
+        ledger.kept_signals.extend(serde_json::from_value::<Tick>(signal["value"].clone()));
+    }
 }
 
 /// An unfinished task, and the call that created it.

@@ -10,6 +10,7 @@ mod listing;
 mod order;
 mod priorities;
 mod refunds;
+mod repetitions;
 mod sagas;
 mod schedules;
 mod workflows;
@@ -21,6 +22,7 @@ pub(crate) use limits::{Bounds, LimitMonitor, Scope, Witness};
 pub(crate) use listing::check_listing;
 pub(crate) use priorities::check_priorities;
 pub(crate) use refunds::check_restart;
+pub(crate) use repetitions::check_repetition;
 pub(crate) use schedules::ScheduleMonitor;
 pub(crate) use workflows::{attribute_to_races, can_replay_all};
 
@@ -47,7 +49,15 @@ pub(crate) enum Promise {
     /// A task that calls `complete_in` commits exactly one transaction for each success.
     CompletionsCommitOnce,
 
-    /// The tasks of an ordered group run one at a time, in the order of the calls.
+    /// A call with an idempotency key returns the task of that key if it has the same arguments, including its secrets,
+    /// and otherwise never.
+    RepeatedCallsAreHarmless,
+    /// No task takes the idempotency key of a dead letter, unless its call replaces that.
+    KeysLastAsLongAsDeadLetters,
+    /// No listing, record or command shows a secret.
+    SecretsStayHidden,
+
+    /// The tasks of an ordered group run one at a time, in the order of the calls, whatever their functions are.
     OrderedWorkRunsInOrder,
     /// Nothing starts in a group while a dead letter holds it.
     DeadLettersHoldTheirGroup,
@@ -85,7 +95,8 @@ pub(crate) enum Promise {
 
     /// Each race is decided once, and each signal is received once.
     DecisionsAreFinal,
-    /// A workflow that waits for a signal until it ends has received each one that was accepted.
+    /// A workflow that succeeds has received each accepted signal once, however often it was sent with its key, or has
+    /// left it as a dead letter.
     AcceptedSignalsAreOffered,
     /// After its timeout, a workflow calls no further task and none of its steps starts, unless a pivot has started in
     /// time.

@@ -20,7 +20,11 @@ pub(super) fn check(run: &Run, ledger: &Ledger) -> Vec<Violation> {
         // The other version may replace the arguments of a task, and with them its group.
         let keeps_group = !run.versions_of(call.function.id).any(Function::merges_calls);
         if call.function.ordered().is_some() && keeps_group && !ledger.may_repeat(call) && !call.is_ambiguous {
-            members.extend(ledger.tasks_of(label).map(|(_, task)| Member { label, call, task }));
+            members.extend(ledger.tasks_of(label).filter(|(_, task)| !task.is_refusal).map(|(_, task)| Member {
+                label,
+                call,
+                task,
+            }));
         }
     }
 
@@ -78,7 +82,7 @@ pub(super) fn check_replacements(_: &Run, ledger: &Ledger) -> Vec<Violation> {
 }
 
 fn is_same_group(one: &CallEntry, other: &CallEntry) -> bool {
-    one.queue == other.queue && one.group == other.group && one.name == other.name
+    one.queue == other.queue && one.group == other.group
 }
 
 /// Returns true if the callers know that one call was made before the other.

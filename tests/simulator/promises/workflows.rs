@@ -21,13 +21,13 @@ pub(super) fn check(run: &Run, ledger: &Ledger) -> Vec<Violation> {
 fn signals(ledger: &Ledger) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (id, task) in ledger.tasks.iter().filter(|(_, task)| task.first(EventKind::Succeeded).is_some()) {
-        let Some((_, report)) = task.reports.last().filter(|(_, report)| report.ends_with(" listened")) else {
-            continue;
-        };
+        let Some((_, report)) = task.reports.last() else { continue };
         let has_one_history = !task.was_requeued() && !task.was_restarted && ledger.continued(id).is_none();
-        for (_, value) in task.signals.iter().filter(|(number, _)| *number == 0 && has_one_history) {
-            if !report.contains(&format!("heard:{value} ")) {
-                violations.push(Violation::new(Promise::AcceptedSignalsAreOffered, format!("{id} missed {value}")));
+        for (_, value) in task.signals.iter().filter(|_| has_one_history) {
+            let heard = report.split_whitespace().filter(|word| *word == format!("heard:{value}")).count();
+            if heard + usize::from(ledger.kept_signals.contains(value)) != 1 {
+                let detail = format!("{id} heard {value} {heard} times");
+                violations.push(Violation::new(Promise::AcceptedSignalsAreOffered, detail));
             }
         }
     }

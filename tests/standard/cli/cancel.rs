@@ -56,8 +56,8 @@ async fn a_task_is_found_by_its_idempotency_key(w: &World) {
     assert_eq!(ended.code, Some(0), "{ended:?}");
     let id = ended.out.trim().to_owned();
     let again = fixture.dtq(&enqueue);
-    assert_eq!((again.code, again.out.as_str()), (Some(1), ""), "{again:?}");
-    assert!(again.err.contains(&id) && again.err.contains("\"order-17\" is in use"), "{again:?}");
+    assert_eq!((again.code, again.out.trim()), (Some(0), id.as_str()), "{again:?}");
+    assert!(again.err.contains("no new task was created"), "{again:?}");
     let key = ["--key", "order-17"];
     assert_eq!(fixture.json(&[&["get"], &key[..]].concat())[0]["id"], id.as_str());
     assert_eq!(fixture.stdout(&[&["cancel", "--yes"], &key[..]].concat()), format!("{id}: cancelled\n"));

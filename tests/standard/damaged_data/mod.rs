@@ -273,7 +273,8 @@ async fn a_damaged_history_spoils_only_its_workflow(w: &World) {
     let worker = fixture.worker().await;
     for handle in damaged.iter().map(|(_, handle)| handle).chain([&intact]) {
         let workflow = handle.id().clone();
-        let signal = SignalRequest { id: workflow.to_string(), workflow, name: "proceed".into(), value: json("1") };
+        let signal =
+            SignalRequest { key: None, id: workflow.to_string(), workflow, name: "proceed".into(), value: json("1") };
         w.store().signal(signal).await.unwrap();
     }
     fixture.reaches(&intact, Status::Succeeded).await;

@@ -30,14 +30,16 @@ impl Model {
             if let Some(status) = self.status_of(&owned) {
                 let task = owned.task;
                 let other_arguments = self.payload_differs(owned.task, payload);
-                if !status.is_terminal() {
-                    self.join(task, new, is_step);
-                }
+                let is_cancelled = self.task(task).cancel_requested && self.task(task).dropped_by.is_none();
                 let conflict = match status {
                     _ if new.merge_key().is_some() => None,
                     _ if status.is_terminal() && status != Status::Succeeded => Some(KeyConflict::Ended(status)),
-                    _ => other_arguments.then_some(KeyConflict::OtherArguments),
+                    _ if other_arguments => Some(KeyConflict::OtherArguments),
+                    _ => (is_cancelled && !status.is_terminal()).then_some(KeyConflict::BeingCancelled),
                 };
+                if !status.is_terminal() && conflict.is_none() {
+                    self.join(task, new, is_step);
+                }
                 return Some(match conflict {
                     Some(conflict) => Reply::Conflict { task, other_arguments, conflict },
                     None if status.is_terminal() => Reply::Existing { task, other_arguments },
@@ -122,7 +124,7 @@ impl Model {
         let now = self.now;
         for owned in self.idempotency.iter_mut().filter(|owned| owned.task == number && owned.mode == KeyMode::Finished)
         {
-            owned.ends = now + KEEP;
+            owned.ends = if status == Status::DeadLettered { Ticks::MAX } else { now + KEEP };
         }
         let stays = |owned: &OwnedKey| matches!(owned.mode, KeyMode::Period(_)) && status == Status::Succeeded;
         self.unique.retain(|owned| owned.task != number || stays(owned));

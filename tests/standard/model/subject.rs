@@ -150,7 +150,7 @@ impl<'r> Store<'r> {
                 self.signals += 1;
                 self.histories.entry(workflow.clone()).or_default();
                 Answer::Signalled(
-                    store.signal(SignalRequest { workflow, id, name: "a".into(), value: json("1") }).await?,
+                    store.signal(SignalRequest { key: None, workflow, id, name: "a".into(), value: json("1") }).await?,
                 )
             }
             Step::Renew { worker: number, leases, lease } => {
@@ -314,10 +314,10 @@ impl<'r> Store<'r> {
     fn reply(&self, reply: &EnqueueOutcome) -> Reply {
         match reply {
             EnqueueOutcome::New(id) => Reply::New(self.number(id)),
-            &EnqueueOutcome::Existing { ref id, other_arguments } => {
+            &EnqueueOutcome::Existing { ref id, other_arguments, in_progress: false } => {
                 Reply::Existing { task: self.number(id), other_arguments }
             }
-            &EnqueueOutcome::Refused(Refusal::InProgress { ref id, other_arguments }) => {
+            &EnqueueOutcome::Existing { ref id, other_arguments, in_progress: true } => {
                 Reply::InProgress { task: self.number(id), other_arguments }
             }
             &EnqueueOutcome::Refused(Refusal::Key { ref id, other_arguments, conflict }) => {
@@ -438,7 +438,9 @@ impl<'r> Store<'r> {
     fn entry(&self, entry: &HistoryEntry) -> Entry {
         match *entry {
             HistoryEntry::Worker(_) => Entry::Worker,
-            HistoryEntry::OnFailure { .. } | HistoryEntry::DropSignals => unreachable!("no operation writes {entry:?}"),
+            HistoryEntry::OnFailure { .. } | HistoryEntry::DropSignals | HistoryEntry::DropSignalsNamed(_) => {
+                unreachable!("no operation writes {entry:?}")
+            }
             HistoryEntry::Step(StepEnd { number, part, ref task, shared, status, ref value, .. }) => {
                 let task = task.as_ref().map_or(usize::MAX, |id| self.number(id));
                 let value = match serde_json::from_str::<String>(value.get()) {

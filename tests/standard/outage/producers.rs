@@ -33,7 +33,7 @@ impl Producer {
 
     /// Repeats a call with a key until the store has its task.
     async fn sends(mut call: Call<never_runs_here>) {
-        let accepted = async { while !matches!((&mut call).await, Ok(_) | Err(EnqueueError::InProgress { .. })) {} };
+        let accepted = async { while (&mut call).await.is_err() {} };
         promptly("it is accepted", accepted).await;
     }
 

@@ -178,7 +178,13 @@ async fn a_history_that_has_lost_an_entry_is_read_again() {
     let workflow = w.enqueue(task("flow").workflow()).await;
     let signal = async |id: &str| {
         w.store()
-            .signal(SignalRequest { workflow: workflow.clone(), id: id.into(), name: "go".into(), value: json("1") })
+            .signal(SignalRequest {
+                key: None,
+                workflow: workflow.clone(),
+                id: id.into(),
+                name: "go".into(),
+                value: json("1"),
+            })
             .await
             .unwrap();
     };
@@ -201,7 +207,7 @@ async fn an_error_says_whether_its_call_may_have_been_applied() {
     let url = w.schema().unwrap().url_at(proxy.port());
     let w = w.through(&url, PostgresOptions::default());
     let enqueue = async || w.store().enqueue(vec![task("a").build()]).await.unwrap_err();
-    proxy.lose_reply_to("enqueue");
+    proxy.lose_replies_to("enqueue", 2);
     let error = enqueue().await;
     assert!(error.is_transient() && error.may_be_applied(), "{error}");
     eventually("the task is stored", async || (w.stats().await.queued == 1).then_some(())).await;
@@ -211,6 +217,21 @@ async fn an_error_says_whether_its_call_may_have_been_applied() {
     let error = enqueue().await;
     assert!(!error.may_be_applied());
     assert_has(error, "cannot be reached");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_enqueue_whose_reply_is_lost_stores_one_task() {
+    let w = World::postgres().await;
+    let proxy = Proxy::to(w.schema().unwrap().port()).await.unwrap();
+    let url = w.schema().unwrap().url_at(proxy.port());
+    let w = w.through(&url, PostgresOptions::default());
+    // The first call creates its queue, the second takes no lock, and the third has a key.
+    for (count, call) in (1..).zip([task("a"), task("a"), task("a").key("k")]) {
+        proxy.lose_reply_to("run_enqueue");
+        let id = w.enqueue(call).await;
+        assert!(!proxy.is_trap_set() && w.get(&id).await.is_some());
+        assert_eq!(w.stats().await.queued, count);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

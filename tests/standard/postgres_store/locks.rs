@@ -167,7 +167,7 @@ async fn a_workflow_is_not_suspended_past_a_signal_or_the_end_of_its_step() {
             if is_signal {
                 let workflow = workflow.lease.task_id.clone();
                 w.store()
-                    .signal(SignalRequest { workflow, id: "1".into(), name: "go".into(), value: json("1") })
+                    .signal(SignalRequest { key: None, workflow, id: "1".into(), name: "go".into(), value: json("1") })
                     .await
                     .unwrap();
             } else {
@@ -198,8 +198,13 @@ async fn a_write_without_the_lock_of_the_queue_misses_neither_a_signal_nor_the_e
     let (written, ()) = interleave_at(&w, "history", write(1, None), w.succeed(&step)).await;
     assert!(written.unwrap());
 
-    let signal =
-        store.signal(SignalRequest { workflow: id.clone(), id: "1".into(), name: "go".into(), value: json("1") });
+    let signal = store.signal(SignalRequest {
+        key: None,
+        workflow: id.clone(),
+        id: "1".into(),
+        name: "go".into(),
+        value: json("1"),
+    });
     let (closed, signalled) = interleave_at(&w, "history", write(2, Some(0)), signal).await;
     assert_eq!((closed.unwrap(), signalled.unwrap()), (true, SignalOutcome::Finished(Status::Running)));
     assert_eq!(store.history(id, &HistoryCursor::default()).await.unwrap().entries.len(), 4);

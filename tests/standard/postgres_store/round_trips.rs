@@ -141,8 +141,9 @@ async fn simultaneous_signals_and_calls_of_once_share_a_statement() {
     assert_eq!(states, Vec::from_iter(keys().map(|(_, key)| OnceState::Done(key.into()))));
 
     statements();
-    let signal =
-        |workflow| store.signal(SignalRequest { workflow, id: "1".into(), name: "go".into(), value: json("1") });
+    let signal = |workflow| {
+        store.signal(SignalRequest { key: None, workflow, id: "1".into(), name: "go".into(), value: json("1") })
+    };
     let outcomes =
         together(&w, try_join_all(ids.into_iter().chain([unknown_id("default")]).map(signal))).await.unwrap();
     assert!(outcomes[..7].iter().all(|outcome| *outcome == SignalOutcome::Stored), "{outcomes:?}");

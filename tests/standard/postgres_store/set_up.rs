@@ -33,7 +33,7 @@ async fn each_application_creates_its_own_schema() {
         ));
     };
     set_versions(0, 0);
-    admin.run("DROP FUNCTION blog.has_version_2");
+    admin.run("DROP FUNCTION blog.has_version_3");
     assert_has(blog.dtq(&["status"]).err, "older than this program");
     blog.quick(1).await;
     blog.stdout(&["status"]);

@@ -76,8 +76,10 @@ async fn the_same_key_enqueued_twice_by_hand_is_one_task(w: &World) {
     let arguments = ["quick", r#"{"n":1}"#, "--json", "--idempotency-key", "k"];
     let first = enqueue(&fixture, &arguments);
     let id: Value = serde_json::from_str::<Value>(&first.out).unwrap()["id"].take();
-    let again = enqueue(&fixture, &arguments);
-    assert!(again.code == Some(1) && again.err.contains(id.as_str().unwrap()), "{again:?}");
+    let again: Value = serde_json::from_str(&enqueue(&fixture, &arguments).out).unwrap();
+    assert_eq!((&again["id"], &again["created"]), (&id, &false.into()));
+    let other = enqueue(&fixture, &["quick", r#"{"n":2}"#, "--idempotency-key", "k"]);
+    assert!(other.code == Some(1) && other.err.contains(id.as_str().unwrap()), "{other:?}");
     assert_eq!(total(&fixture, "default").await, 1);
 }
 
@@ -87,8 +89,7 @@ async fn a_tasks_own_keys_hold_by_hand_too(w: &World) {
     let other = enqueue(&fixture, &["keyed", r#"{"n":2}"#]);
     assert_eq!((first.code, other.code), (Some(0), Some(0)), "{first:?} {other:?}");
     let again = enqueue(&fixture, &["keyed", r#"{"n":1}"#]);
-    assert_eq!((again.code, again.out.as_str()), (Some(1), ""), "{again:?}");
-    assert!(again.err.contains("\"n-1\" is in use by task") && again.err.contains(first.out.trim()), "{again:?}");
+    assert_eq!((again.code, &again.out), (Some(0), &first.out), "{again:?}");
     let id: TaskId = first.out.trim().parse().unwrap();
     let _worker = fixture.worker(&[]).await;
     assert_eq!(fixture.client.handle::<u64>(id).result(TIMEOUT).await.unwrap(), 1);

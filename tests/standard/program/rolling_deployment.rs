@@ -470,7 +470,7 @@ async fn a_call_by_name_keeps_its_key_under_either_name(w: &World) {
         let first = call(name);
         assert_eq!(first.code, Some(0), "{first:?}");
         let again = call(name);
-        assert!(again.code == Some(1) && again.err.contains(first.out.trim()), "{again:?}");
+        assert!(again.code == Some(0) && again.out == first.out, "{again:?}");
     }
     let check = run_command(&fixture, NEW, &["tasks", "--check", "--json"]);
     assert!(check.code == Some(0) && format!("{check:?}").contains("its call has set a key"), "{check:?}");

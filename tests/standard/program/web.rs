@@ -96,7 +96,7 @@ async fn a_stream_and_a_form_end_with_their_session(w: &World) {
 }
 
 async fn a_key_for_a_group_opens_no_page(w: &World) {
-    let (secret, keys) = create_key(&["shop", "--role", "submit", "--group", "shop"]);
+    let (secret, keys) = create_key(&["shop", "--role", "submit", "--all-tasks", "--group", "shop"]);
     let id = w.enqueue(task("a").group("rival")).await;
     let arguments = ["--url", &ProgramFixture::new(w).url, "--listen", "127.0.0.1:0", "serve"];
     let server = Program::start(Program::command(&arguments).env("DTQ_KEYS", keys));
@@ -149,7 +149,8 @@ async fn a_session_works_on_a_full_store_expires_and_needs_the_store() {
 
 #[tokio::test]
 async fn a_key_from_the_command_line_is_restricted_to_its_groups() {
-    let (secret, keys) = create_key(&["shop", "--role", "submit", "--group", "shop, inc.", "--group", "shop/*"]);
+    let (secret, keys) =
+        create_key(&["shop", "--role", "submit", "--all-tasks", "--group", "shop, inc.", "--group", "shop/*"]);
     let mut command = Program::command(&["--listen", "127.0.0.1:0"]);
     let program = Program::start(command.env("DTQ_KEYS", keys));
     let address = program.http_address().await;

@@ -34,7 +34,10 @@ async fn raw_keys_the_state_of_a_key_follows_its_task() {
         assert_eq!(value(&w, UNIQUE), unique, "{status}");
         let left = left(&w, IDEMPOTENCY);
         if status.is_terminal() {
-            let most = i64::try_from(Idempotency::DEFAULT_KEEP.as_millis()).unwrap();
+            let is_dead_letter = status == Status::DeadLettered;
+            let keep =
+                if is_dead_letter { dtq::types::Policy::DEAD_LETTER_RETENTION } else { Idempotency::DEFAULT_KEEP };
+            let most = i64::try_from(keep.as_millis()).unwrap();
             assert!(left > most - 60_000 && left <= most, "{status}: {left}");
         } else {
             assert_eq!((left, self::left(&w, UNIQUE)), (-1, -1), "{status}");

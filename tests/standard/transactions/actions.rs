@@ -109,6 +109,21 @@ async fn a_cancellation_that_commits_during_a_claim_wins() -> anyhow::Result<()>
 }
 
 #[tokio::test]
+async fn a_call_after_the_cancellation_of_its_running_task_is_not_lost() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    let call = || echo::enqueue(1).idempotency_key("k");
+    let running = call().await?;
+    f.crash_worker().await;
+    let mut tx = f.begin().await;
+    running.cancel("start again").in_transaction(&mut tx).await?;
+    let again = call().in_transaction(&mut tx).await?;
+    tx.commit().await?;
+    let record = again.record().await?.unwrap();
+    assert!(record.id != *running.id() && record.status == Status::DeadLettered, "{record:?}");
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_running_task_is_asked_to_stop() -> anyhow::Result<()> {
     let f = Fixture::new().await;
     let task = echo::enqueue(1).await?;
@@ -193,7 +208,7 @@ async fn till(flow: &dtq::Flow) -> u32 {
 }
 
 #[tokio::test]
-async fn a_signal_that_commits_too_late_stays_in_the_history() -> anyhow::Result<()> {
+async fn a_signal_that_commits_too_late_becomes_a_dead_letter() -> anyhow::Result<()> {
     let f = Fixture::new().await;
     let workflow = till::enqueue().await?;
     let mut tx = f.begin().await;
@@ -201,8 +216,10 @@ async fn a_signal_that_commits_too_late_stays_in_the_history() -> anyhow::Result
     workflow.signal(PAID, 1).await?;
     assert_eq!(f.drain().await.results::<till>(), [1]);
     tx.commit().await?;
-    let late = f.client().history(workflow.id()).await?.events.pop().unwrap();
-    assert_eq!((late.state_name(), late.value.as_deref()), ("unread", Some("2")));
+    let letters = f.client().queue("default").dead_letters().list(9).await?;
+    let payload = format!(r#"{{"workflow":"{}","name":"paid","value":2}}"#, workflow.id());
+    let [letter] = &letters[..] else { panic!("{letters:?}") };
+    assert_eq!((&*letter.task, &letter.payload_preview), ("dtq.unread_signal", &payload));
     Ok(())
 }
 

@@ -100,6 +100,7 @@ async fn a_signal_that_commits_while_the_ending_waits_for_its_lock_wins() -> any
     let f = Fixture::new().await;
     let workflow = order::enqueue(1).await?;
     let ending = AdvanceRequest {
+        awaited_signals: Vec::new(),
         lease: f.client().store().claim(claim_request(1)).await?.deliveries.remove(0).lease,
         read: Default::default(),
         writes: 0,

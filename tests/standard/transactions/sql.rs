@@ -44,7 +44,7 @@ impl Fixture {
         let take_row = async |id: &TaskId| {
             self.client().get(id).await.unwrap();
             self.sql.run(
-                "SELECT to_jsonb(tasks) - '{id,public_id,position,payload}'::text[] FROM tasks;
+                "SELECT to_jsonb(tasks) - '{id,public_id,position,order_position,payload}'::text[] FROM tasks;
                  DELETE FROM tasks; DELETE FROM keys; DELETE FROM order_members",
             )
         };

@@ -52,6 +52,20 @@ async fn a_kill_at_any_step_loses_nothing(kind: Kind) {
     finish(&last_killed.unwrap()).await;
 }
 
+#[test]
+fn a_function_of_the_application_follows_the_new_rules() {
+    let site = Site::recorded(Kind::Postgres, "c88ee72d");
+    let session = site.session();
+    session.run(
+        "CREATE FUNCTION public.ask(name text) RETURNS text
+         RETURN dtq.enqueue('listens', jsonb_build_object('name', name), idempotency_key => 'lonely')",
+    );
+    migrate(&site);
+    session.run("SELECT public.ask('lonely')");
+    let error = format!("{:?}", session.try_run("SELECT public.ask('other')").unwrap_err());
+    assert!(error.contains("has other arguments"), "{error}");
+}
+
 async fn twenty_programs_can_start_at_once(kind: Kind) {
     let site = Site::recorded(kind, OLDEST);
     let start = |_| {
@@ -225,13 +239,13 @@ async fn on_postgres_the_application_does_not_queue_up_behind_a_migration() {
     assert_eq!(application.run("SELECT dtq.oldest_version()"), ["1"]);
 
     dump.run("COMMIT");
-    // No step waits for the application, and its SQL works between the steps.
+    // The first step does not wait for the application, whose SQL works between the steps.
     let calls = "SELECT count(*) FROM dtq.task_records; SELECT dtq.enqueue('nightly');
                  SELECT dtq.signal('go', '\"hello\"'::text, task => 'listens', key => 'lonely')";
     application.run(&format!("BEGIN; {calls}"));
     assert!(is_killed_at(&site, "migrate.applied").await);
-    application.run(calls);
-    migrate(&site);
     application.run(&format!("{calls}; COMMIT"));
-    assert_eq!(application.run("SELECT dtq.oldest_version()"), ["2"]);
+    migrate(&site);
+    application.run(calls);
+    assert_eq!(application.run("SELECT dtq.oldest_version()"), ["3"]);
 }

@@ -173,7 +173,7 @@ async fn later_attempts(w: &World) -> String {
     let [step] = claim(w, FLOWS, "w2", ["step"]).await;
     w.succeed(&step).await;
     let workflow = id_of(w, FLOWS, "workflow").await;
-    let signal = SignalRequest { workflow, id: "s1".into(), name: "go".into(), value: json("1") };
+    let signal = SignalRequest { key: None, workflow, id: "s1".into(), name: "go".into(), value: json("1") };
     assert_eq!(w.store().signal(signal).await.unwrap(), SignalOutcome::Stored);
     w.cancel(&id_of(w, FLOWS, "cancelled_workflow").await).await;
     format!("{all:#?} {step:#?}")

@@ -131,9 +131,7 @@ async fn keys_do_not_reach_the_tasks_of_other_callers(w: &World) {
         assert_hidden(&api, SHOP, &id).await;
     }
 
-    // The same holds for keys that the server builds from templates.
-    web_reset::enqueue("ann".into()).on(&api.client).await.unwrap();
-    api.submit(MALLORY, &json!({ "task": "web_reset", "payload": { "email": "ann" } })).await;
+    // The same holds for the unique keys that the server builds from templates.
     let change = |address| json!({ "task": "web_address", "payload": { "user": "ann", "address": address } });
     let of_program = web_address::enqueue("ann".into(), "home".into()).on(&api.client).await.unwrap().id().clone();
     let of_shop = api.submit(SHOP, &change("home")).await;

@@ -7,8 +7,10 @@ mod enqueue;
 mod events;
 mod fuzz;
 mod groups;
+mod repeated_calls;
 mod requeue;
 mod routes;
+mod secrets;
 mod workflows;
 
 use std::collections::BTreeSet;

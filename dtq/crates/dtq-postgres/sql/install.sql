@@ -21,6 +21,7 @@ IF _completed < @steps@ THEN
     RAISE SQLSTATE 'DQ000' USING MESSAGE = 'an earlier step of the upgrade has failed; run the whole script again';
 END IF;
 @old_routines@
+@old_rows@
 END IF;
 
 _old_functions := ARRAY(SELECT oid FROM pg_proc WHERE pronamespace = _namespace);

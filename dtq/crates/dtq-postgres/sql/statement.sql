@@ -24,6 +24,7 @@ DECLARE
     _shadowing text;
     _error text;
     _statement text;
+    _function record;
     _routines text;
     _user text;
 BEGIN

@@ -141,7 +141,7 @@ CREATE TABLE IF NOT EXISTS tasks (
 
     -- Once it has finished.
     finished_at      timestamptz,
-    delete_at        timestamptz,
+    delete_at        timestamptz,  -- 'infinity' for a dead letter that does not expire
     discarded_at     timestamptz,
     prunable_bytes   bigint,
 
@@ -159,7 +159,7 @@ CREATE TABLE IF NOT EXISTS tasks (
     ttl_ms           bigint,
     key_retention_ms bigint,
     unique_period_ms bigint,
-    payload_hash     bigint,  -- of the call of a task with a key, without its secrets
+    payload_hash     bigint,  -- of the call of a task with a key, see `PayloadHashes`
     dead_letter      boolean NOT NULL,
     workflow         boolean NOT NULL,
 
@@ -192,6 +192,13 @@ CREATE TABLE IF NOT EXISTS tasks (
     payload          bytea NOT NULL,
     result           bytea,
 
+    -- Last, as in a migrated store.
+    dead_place       timestamptz,  -- orders the dead letters: when it has been one for 30 days, made unique
+    order_position   bigint,  -- in its order, to which a requeue returns it
+    order_name       text COLLATE "C",  -- in an ordered group
+    submitter        text,
+    keeps_record     boolean NOT NULL DEFAULT false,
+
     CONSTRAINT queued_tasks_have_a_position CHECK ((status = 'queued') = (position IS NOT NULL)),
     CONSTRAINT running_tasks_have_a_lease CHECK ((status = 'running') = (lease_until IS NOT NULL)),
     CONSTRAINT only_finished_tasks_are_deleted CHECK ((status > 'running') = (delete_at IS NOT NULL))
@@ -215,7 +222,8 @@ CREATE INDEX IF NOT EXISTS tasks_by_lease ON tasks (queue, lease_until, name) WH
 CREATE INDEX IF NOT EXISTS tasks_by_deletion ON tasks (queue, status, delete_at, id) WHERE delete_at IS NOT NULL;
 CREATE INDEX IF NOT EXISTS tasks_to_prune ON tasks (queue, coalesce(delete_at, 'infinity'))
     WHERE prunable_bytes IS NOT NULL;
-CREATE INDEX IF NOT EXISTS tasks_of_unfinished_sagas ON tasks (queue, delete_at, id)
+CREATE INDEX IF NOT EXISTS tasks_dead ON tasks (queue, dead_place, id) WHERE dead_place IS NOT NULL;
+CREATE INDEX IF NOT EXISTS tasks_of_unfinished_sagas ON tasks (queue, dead_place, id)
     WHERE status = 'dead_lettered' AND failures[cardinality(failures)] ->> 'kind' = 'cleanup';
 CREATE INDEX IF NOT EXISTS tasks_failing ON tasks (queue, failing_since) WHERE failing_since IS NOT NULL;
 
@@ -301,7 +309,8 @@ CREATE TABLE IF NOT EXISTS workflows (
     is_forced              boolean NOT NULL DEFAULT false,  -- its cancellation was forced
     is_interrupted         boolean NOT NULL DEFAULT false,  -- it was cancelled during this attempt,
                                                             -- so a retry has no delay
-    waits_for              text                             -- NULL unless it is suspended
+    waits_for              text,                            -- NULL unless it is suspended
+    awaited_signals        jsonb NOT NULL DEFAULT '[]'      -- see `AdvanceRequest::awaited_signals`
 ) WITH (fillfactor = 70);
 CREATE INDEX IF NOT EXISTS workflows_to_resume ON workflows (queue, resume_at, task) WHERE resume_at IS NOT NULL;
 CREATE INDEX IF NOT EXISTS workflows_with_unreadable_signals ON workflows (queue) WHERE has_unreadable_signals;
@@ -376,12 +385,12 @@ CREATE INDEX IF NOT EXISTS keys_by_expiry ON keys (queue, expires_at) WHERE expi
 -- The tasks that run one after another, see order.sql.
 CREATE TABLE IF NOT EXISTS order_members (
     task       bigint PRIMARY KEY,
-    position   bigint NOT NULL,
+    position   bigint NOT NULL,  -- 0 if it is pinned
     held_until timestamptz,  -- of a dead letter that holds its group: its place among the dead letters
     queue      int NOT NULL,
     merges     boolean NOT NULL,
     key        text COLLATE "C" NOT NULL,  -- the unique key if it merges calls, and otherwise the group
-    name       text COLLATE "C" NOT NULL
+    name       text COLLATE "C" NOT NULL   -- of the task if it merges calls, and otherwise of the order
 );
 CREATE INDEX IF NOT EXISTS order_members_by_position ON order_members (queue, merges, key, name, position);
 CREATE INDEX IF NOT EXISTS order_members_holding ON order_members (queue, held_until) WHERE held_until IS NOT NULL;
@@ -485,12 +494,15 @@ CREATE TABLE IF NOT EXISTS schedules (
 );
 CREATE INDEX IF NOT EXISTS schedules_to_check ON schedules (queue, check_at, name) WHERE check_at IS NOT NULL;
 
--- The outbox rows that have been applied, and the recent calls of `send_signal`.
+-- The outbox rows and the signals that have been applied, and the latest enqueue of each sender.
 CREATE TABLE IF NOT EXISTS receipts (
     queue      int,
     token      text COLLATE "C",
     at         timestamptz NOT NULL,
     expires_at timestamptz NOT NULL,
+    hash       bigint,  -- of the value of a signal with a key
+    call       bigint,  -- the number of a sender's call
+    reply      json,    -- to that call
     PRIMARY KEY (queue, token)
 );
 CREATE INDEX IF NOT EXISTS receipts_by_expiry ON receipts (queue, expires_at) WHERE expires_at > '-infinity';

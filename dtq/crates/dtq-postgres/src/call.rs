@@ -56,12 +56,16 @@ impl Attachments {
 
 impl PostgresStore {
     pub(crate) fn call(&self, operation: &'static str, request: impl Into<Value>) -> Call {
+        self.call_with(operation, &request.into())
+    }
+
+    pub(crate) fn call_with(&self, operation: &'static str, request: &Value) -> Call {
         Call {
             store: self.clone(),
             operation,
             label: operation,
             queue: None,
-            request: json::encode(&request.into()),
+            request: json::encode(request),
             attachments: Vec::new(),
         }
     }

@@ -21,6 +21,7 @@ use connection::io_thread::IoThread;
 pub use connection::options::{CallCounts, PostgresOptions};
 use connection::pool::Pool;
 use connection::url::Target;
+use dtq_core::store::remote::senders::Senders;
 use dtq_core::store::{Result, StoreError, StoreKind, StoreLocation};
 use notifications::Notifications;
 use sharing::Batchers;
@@ -41,6 +42,7 @@ pub struct PostgresStore {
     has_tables: Arc<AtomicBool>,
     for_transactions: Arc<operations::transactions::Cache>,
     batchers: Batchers,
+    senders: Arc<Senders>,
 }
 
 impl PostgresStore {
@@ -74,6 +76,7 @@ impl PostgresStore {
             refused_migration: Arc::default(),
             has_tables: Arc::default(),
             for_transactions: Arc::default(),
+            senders: Arc::default(),
         })
     }
 

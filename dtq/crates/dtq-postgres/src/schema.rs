@@ -14,13 +14,15 @@
 use crate::connection::url::Target;
 
 /// The format of the store. Increment it with each change of a table, a function or a stored value.
-pub(crate) const VERSION: i32 = 2;
+pub(crate) const VERSION: i32 = 3;
 
 /// The changes of the tables since format 1. Each is one transaction. A released one never changes.
 const STEPS: &[&str] = &[
     include_str!("../sql/migrations/1_deadlines.sql"),
     include_str!("../sql/migrations/2_indexes.sql"),
     include_str!("../sql/migrations/3_periods.sql"),
+    include_str!("../sql/migrations/4_columns.sql"),
+    include_str!("../sql/migrations/5_dead_letters.sql"),
 ];
 
 const TABLES: &str = concat!(include_str!("../sql/tables.sql"), "\n", include_str!("../sql/view.sql"));
@@ -31,10 +33,10 @@ macro_rules! functions {
 
 /// A file may use the types of those before it.
 const FUNCTIONS: &str = functions! {
-    contracts basics chores bounds queues notifications changes gates turns transitions save history step_ends order
-    keys enqueue merging schedules outbox clock_changes settle reclaim selection suspects claim resumptions cleanup
-    attempts cancellation actions advance sharing overrides manifests registry requests transactions arguments interface
-    inspect repair import probe entry_points
+    contracts basics chores bounds queues notifications changes gates turns transitions save history signals step_ends
+    order keys enqueue merging schedules outbox clock_changes settle reclaim selection suspects claim resumptions
+    cleanup attempts cancellation actions advance sharing overrides manifests registry requests transactions arguments
+    interface inspect repair import probe entry_points
 };
 
 /// A queue outruns its statistics, so the planner is left only index scans and nested loops. The settings end with the
@@ -77,6 +79,7 @@ pub(crate) fn statements(target: &Target, users: &[String]) -> Vec<String> {
     let placeholders = [
         ("@tables@", TABLES),
         ("@old_routines@", include_str!("../sql/migrations/routines.sql")),
+        ("@old_rows@", include_str!("../sql/migrations/rows.sql")),
         ("@markers@", &String::from_iter(markers)),
         ("@functions@", &repeatable(FUNCTIONS)),
         ("@settings@", &SETTINGS.map(|(name, value)| format!("SET {name} = {value}")).join("\n")),

@@ -48,7 +48,7 @@ use self::connection::router::Router;
 use self::connection::server::Settings;
 use self::connection::url::Url;
 use self::key_names::Keys;
-use self::operations::{enqueue, transfers, wait};
+use self::operations::{transfers, wait};
 use self::options::DEFAULT_PREFIX;
 pub use self::options::RedisOptions;
 
@@ -64,7 +64,7 @@ pub struct RedisStore {
     waiters: wait::Waiters,
     /// The queues that this handle has added to the server's index of all queues. This cache saves an SADD per enqueue.
     indexed_queues: Mutex<HashSet<QueueName>>,
-    senders: enqueue::Senders,
+    senders: dtq_core::store::remote::senders::Senders,
     location: StoreLocation,
 }
 

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtq_core::build;
-use dtq_core::internal::canonical;
 pub(crate) use dtq_core::internal::codec::json;
 pub(crate) use dtq_core::store::remote::{instant, millis};
 use dtq_core::types::{
@@ -52,9 +51,9 @@ pub(crate) fn task_id(queue: &QueueName, local_id: &str) -> Option<TaskId> {
     Some(TaskId::new(queue.clone(), priority, parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
 }
 
-/// Returns the hash by which the server compares calls with the same key, so that it need not parse their arguments.
-pub(crate) fn payload_hash(payload: &[u8]) -> String {
-    format!("{:016x}", canonical::payload_hash(payload))
+/// Formats a hash by which the server compares calls with the same key, so that it need not parse their arguments.
+pub(crate) fn hash_text(hash: u64) -> String {
+    format!("{hash:016x}")
 }
 
 /// Splits the head of a task into its name and its options, which may be empty. See `lua/ready.lua`.
@@ -144,6 +143,14 @@ pub(crate) struct Options {
     #[serde(skip_serializing_if = "Option::is_none")]
     ordered: Option<OnDeadLetter>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    order: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    position: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    submitter: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    keeps_record: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
     on_failure: Option<Box<Handler>>,
     #[serde(skip_serializing_if = "Metadata::is_empty")]
     pub(crate) meta: Metadata,
@@ -203,8 +210,16 @@ impl Step {
 
 impl Options {
     fn of_policy(policy: &Policy) -> Self {
-        let Fields::<Policy> { max_attempts, max_crashes, timeout, retention, ttl, dead_letter, workflow } =
-            policy.into_fields();
+        let Fields::<Policy> {
+            max_attempts,
+            max_crashes,
+            timeout,
+            retention,
+            keeps_record,
+            ttl,
+            dead_letter,
+            workflow,
+        } = policy.into_fields();
         Self {
             max_attempts: unless_default(max_attempts.unwrap_or(UNLIMITED), DEFAULT_MAX_ATTEMPTS),
             max_crashes: unless_default(max_crashes, DEFAULT_MAX_CRASHES),
@@ -212,6 +227,7 @@ impl Options {
             retention: unless_default(millis(retention), DEFAULT_RETENTION),
             dead_letter: unless_default(dead_letter, true),
             ttl: ttl.map(millis),
+            keeps_record,
             workflow,
             ..Self::default()
         }
@@ -239,47 +255,54 @@ impl Options {
 
     /// Returns true if a success with these options can take the fast path, see `lua/successes.lua`.
     fn has_plain_success(&self) -> bool {
+        // The fast path takes a record with the default retention for a prunable one.
+        let may_be_pruned_wrongly = self.keeps_record && self.retention.is_none();
         // Names every field, so that a new option needs a decision.
-        matches!(
-            self,
-            Self {
-                max_attempts: _,
-                max_crashes: _,
-                crashes: _,
-                timeout: _,
-                retention: _,
-                dead_letter: _,
-                workflow: _,
-                idempotency_key: _,
-                key_retention: _,
-                unique_key: _,
-                unique_period: _,
-                merges: _,
-                priority: _,
-                payload_hash: _,
-                group: _,
-                ordered: _,
-                on_failure: _,
-                meta: _,
-                id: _,
-                attempt: _,
-                ready: _,
-                enqueued: _,
-                ttl: _,
-                ttl_from: _,
-                reclaimed: false,
-                suspect: false,
-                checkpoint: false,
-                requeued: None,
-                schedule: None,
-                step: None,
-                step_kind: None,
-                inherits_protection: false,
-                step_deadline: None,
-                first_claimed: _,
-                was_step: None,
-            }
-        )
+        !may_be_pruned_wrongly
+            && matches!(
+                self,
+                Self {
+                    max_attempts: _,
+                    max_crashes: _,
+                    crashes: _,
+                    timeout: _,
+                    retention: _,
+                    dead_letter: _,
+                    workflow: _,
+                    idempotency_key: _,
+                    key_retention: _,
+                    unique_key: _,
+                    unique_period: _,
+                    merges: _,
+                    priority: _,
+                    payload_hash: _,
+                    group: _,
+                    ordered: _,
+                    order: _,
+                    position: _,
+                    submitter: _,
+                    keeps_record: _,
+                    on_failure: _,
+                    meta: _,
+                    id: _,
+                    attempt: _,
+                    ready: _,
+                    enqueued: _,
+                    ttl: _,
+                    ttl_from: _,
+                    reclaimed: false,
+                    suspect: false,
+                    checkpoint: false,
+                    requeued: None,
+                    schedule: None,
+                    step: None,
+                    step_kind: None,
+                    inherits_protection: false,
+                    step_deadline: None,
+                    first_claimed: _,
+                    was_step: None,
+                }
+            )
     }
 
     /// See [`Delivery::protects_steps`](dtq_core::types::Delivery::protects_steps).
@@ -294,7 +317,9 @@ impl Options {
     fn of_task(task: &NewTask) -> Self {
         let options = Self::of_policy(&task.policy).with_keys(task.idempotency.as_ref(), task.unique.as_ref());
         Self {
-            payload_hash: if task.has_keys() { Some(payload_hash(&task.payload)) } else { None },
+            payload_hash: task.has_keys().then(|| hash_text(task.payload_hashes().own)),
+            order: task.order_name().map(str::to_owned),
+            submitter: task.submitter.clone(),
             group: task.group.clone(),
             schedule: task.schedule.clone(),
             step: task.awaited_step().map(Step::of),
@@ -345,6 +370,7 @@ impl Options {
             timeout: self.timeout.map(Duration::from_millis),
             retention: Duration::from_millis(self.retention.unwrap_or(DEFAULT_RETENTION)),
             dead_letter: self.dead_letter.unwrap_or(true),
+            keeps_record: self.keeps_record,
             ttl: self.ttl.map(Duration::from_millis),
         })
     }
@@ -498,6 +524,12 @@ struct EnqueueOptions {
     detached: Option<Step>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     transfer: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    other_hashes: Vec<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    replaces_failed: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    refusal: Option<String>,
 }
 
 /// Serializes the delay and the step options of a new task. Returns an empty string if there are none.
@@ -536,6 +568,9 @@ fn options_of(task: &NewTask) -> EnqueueOptions {
         declared_at: step.and_then(|step| step.declared_at).map(Timestamp::as_millis),
         detached,
         transfer: false,
+        other_hashes: task.hashes.iter().flat_map(|hashes| &hashes.others).copied().map(hash_text).collect(),
+        replaces_failed: task.replaces_failed,
+        refusal: task.refusal.clone(),
     }
 }
 
@@ -594,6 +629,7 @@ struct Description {
     is_started_workflow: bool,
     wants_dead_letter: bool,
     has_waiters: bool,
+    submitter: Option<String>,
     is_joined: bool,
 }
 
@@ -635,6 +671,8 @@ impl Description {
             waits_for,
             parent: options.step.as_ref().or(options.was_step.as_ref()).and_then(Step::workflow),
             is_ordered: options.ordered.is_some(),
+            order: options.order.clone(),
+            submitter: self.submitter,
             blocked_by: None,
             is_shared: self.has_waiters,
             step_kind: options.step_kind,

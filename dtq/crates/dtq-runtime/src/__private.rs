@@ -21,6 +21,7 @@ pub use crate::database::drivers::{dialect_named, unblock};
 pub use crate::environment::traces::TELEMETRIES;
 pub use crate::environment::traces::Telemetry;
 pub use crate::handler::batch::{each, only};
+pub use crate::hooks::probe::{Opaque, TypeOf};
 pub use crate::register;
 pub use crate::registry::Registration;
 #[cfg(feature = "linkme")]
@@ -46,12 +47,9 @@ pub use crate::task::shared_options::{
 pub use crate::testing::{TestApp, harness::TestReturn, harness::block_on_test, harness::run as test};
 pub use crate::worker::app::App;
 pub use crate::workflow::function::current_flow;
+pub use crate::workflow::signals::describe_signal;
 #[cfg(feature = "test-util")]
-pub use crate::{
-    hooks::awaits::MarkAwait,
-    hooks::probe::{Opaque, TypeOf},
-    testing::Interruptions,
-};
+pub use crate::{hooks::awaits::MarkAwait, testing::Interruptions};
 
 /// The return type of [`Task::write`].
 pub type Written = Result<(), serde_json::Error>;

@@ -15,11 +15,11 @@ pub mod exports;
 #[doc(hidden)]
 pub mod guesses;
 pub mod handler;
-#[cfg(feature = "test-util")]
 mod hooks;
 #[cfg_attr(not(feature = "outbox"), path = "no_outbox.rs")]
 pub mod outbox;
 pub mod registry;
+mod responses;
 pub mod secret;
 #[cfg(feature = "subscribers")]
 mod subscriber;

@@ -4,7 +4,6 @@
 
 use std::path::Path;
 
-use dtq_core::internal::canonical::payload_hash;
 use dtq_core::internal::ids::unique_id;
 use dtq_core::store::{ImportSource, Result, RowSink, SourceSummary};
 use dtq_core::types::{Status, Timestamp, stored_secrets};
@@ -15,7 +14,6 @@ use serde_json::{Value, json};
 use crate::errors::{JobError, JobResult, to_open_error, unusable};
 use crate::event_log;
 use crate::limit_format::read_rate;
-use crate::operations::pruning::hash_of_pruned;
 use crate::operations::task_keys::{Kind, MERGED, UNTIL_PERIOD_ENDS};
 use crate::schema::{self, VERSION};
 use crate::task_format::{
@@ -211,9 +209,6 @@ fn convert(stored: ValueRef<'_>, conversion: &str) -> JobResult<Value> {
         // Any other text lifts the limit.
         (ValueRef::Text(rate), "rate") => read_rate(&text(rate)).map_or(json!(-1), |rate| json!(rate.parts())),
         (ValueRef::Text(bytes), _) => text(bytes).into(),
-        (ValueRef::Blob(payload), "hash") => {
-            hash_of_pruned(payload).unwrap_or_else(|| payload_hash(payload)).cast_signed().into()
-        }
         (ValueRef::Blob(payload), "secrets") => stored_secrets::any(payload).into(),
         (ValueRef::Blob(bytes), _) => {
             let digits = bytes

@@ -111,7 +111,10 @@ SELECT seq AS id, queue,
             'number', number, 'kind', kind, 'message', message, 'started_at', started_at, 'ended_at', ended_at,
             'worker', worker, 'superseded_by', superseded_by)), '[]')
         FROM attempts WHERE task = derived.seq) AS "failures:json",
-       payload, coalesce((SELECT first_call FROM workflows WHERE task = derived.seq), payload) AS "payload_hash:hash",
+       dead_place, submitter, flags & :KEEPS_RECORD <> 0 AS keeps_record,
+       (SELECT name FROM group_order WHERE task = derived.seq AND is_key = 0) AS order_name,
+       (SELECT place - :FIRST_SEQUENCE FROM group_order WHERE task = derived.seq) AS order_position,
+       payload, payload_hash,
        payload AS "has_secrets:secrets", result
 FROM derived;
 
@@ -148,7 +151,7 @@ FROM group_order WHERE position IS NOT NULL;
 
 -- name: workflows
 SELECT task, workflows.queue, writes, wakes, signals, handled AS handled_signals,
-       unreadable AS has_unreadable_signals, timer AS resume_at,
+       unreadable AS has_unreadable_signals, timer AS resume_at, awaited_signals AS "awaited_signals:json",
        flags & :COMMITTED <> 0 AS has_committed, flags & :FORCED <> 0 AS is_forced, closed AS is_closed,
        flags & :INTERRUPTED <> 0 AS is_interrupted, iif(flags & :SUSPENDED, coalesce(waits, ''), NULL) AS waits_for
 FROM workflows JOIN tasks ON seq = task;
@@ -204,7 +207,7 @@ FROM schedules;
 SELECT queue, key, 0 AS task, 0 AS lease, 0 AS run, result, expires_at FROM once WHERE result IS NOT NULL;
 
 -- name: receipts
-SELECT queue, token, at, expires_at FROM receipts;
+SELECT queue, token, at, expires_at, hash FROM receipts;
 
 -- name: audit
 SELECT queue, row_number() OVER (PARTITION BY queue ORDER BY seq) AS number, at, tasks, action, target, actor, reason

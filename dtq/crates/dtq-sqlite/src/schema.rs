@@ -1,5 +1,8 @@
 //! Creates, checks and migrates the tables of the database file.
 
+#[path = "migrations/payload_hashes.rs"]
+mod payload_hashes;
+
 use std::path::Path;
 use std::time::Duration;
 
@@ -12,7 +15,8 @@ use crate::errors::{JobError, JobResult};
 const OLDEST_VERSION: i64 = 15;
 
 /// The scripts that lead from there to each later format. A released one never changes.
-const MIGRATIONS: &[&str] = &[include_str!("migrations/16.sql"), include_str!("migrations/17.sql")];
+const MIGRATIONS: &[&str] =
+    &[include_str!("migrations/16.sql"), include_str!("migrations/17.sql"), include_str!("migrations/18.sql")];
 
 /// The format of `schema.sql`. A file has it as its `user_version`, which an import into Postgres negates.
 pub(crate) const VERSION: i64 = OLDEST_VERSION + MIGRATIONS.len() as i64;
@@ -102,8 +106,11 @@ pub(crate) fn install(conn: &Connection) -> JobResult<()> {
 /// Changes the tables of an earlier format, within the caller's transaction. The caller sets the `user_version`.
 pub(crate) fn migrate(conn: &Connection, version: i64) -> JobResult<()> {
     check_supported(version)?;
-    for (_, script) in (OLDEST_VERSION..).zip(MIGRATIONS).filter(|(from, _)| *from >= version) {
+    for (from, script) in (OLDEST_VERSION..).zip(MIGRATIONS).filter(|(from, _)| *from >= version) {
         conn.execute_batch(script)?;
+        if from == 17 {
+            payload_hashes::store(conn)?;
+        }
         failpoint::reach("migrate", "uncommitted");
     }
     Ok(())

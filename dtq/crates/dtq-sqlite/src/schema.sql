@@ -22,7 +22,7 @@ CREATE TABLE queues (
 CREATE TABLE queue_states (
     queue         INTEGER PRIMARY KEY, -- queues.id
     sequence      INTEGER NOT NULL, -- the last number assigned, for the order of ready tasks and for grants
-    last_dead     INTEGER NOT NULL DEFAULT 0, -- the key of the newest dead letter
+    last_dead     INTEGER NOT NULL DEFAULT 0, -- the `dead_place` of the newest dead letter
     events        INTEGER NOT NULL DEFAULT 0, -- the number of the newest event
     written_at    INTEGER NOT NULL DEFAULT 0, -- the time of a recent write, see clock_changes.rs
     restart_after INTEGER,                    -- while claims restart its delays: the last tasks.seq that is done
@@ -114,9 +114,12 @@ CREATE TABLE tasks (
     requeues      INTEGER NOT NULL DEFAULT 0, -- number of requeues
     earlier       INTEGER NOT NULL DEFAULT 0, -- attempts before the latest requeue
     requeued_at   INTEGER NOT NULL DEFAULT 0, -- time of the latest requeue
-    discarded_at  INTEGER                     -- of a discarded dead letter
+    discarded_at  INTEGER,                    -- of a discarded dead letter
+    dead_place    INTEGER,          -- orders the dead letters: when it has been one for 30 days, made unique
+    payload_hash  INTEGER,          -- of the call of a task with a key, see `PayloadHashes`
+    submitter     TEXT
 ) STRICT;
--- Serves ready tasks, delayed tasks, leases, retention and dead letters. Like every index, it ends with the row number.
+-- Serves ready tasks, delayed tasks, leases and retention. Like every index, it ends with the row number.
 CREATE INDEX tasks_by_status ON tasks (queue, status, key);
 -- The ready tasks that can expire, by the end of their time to live: see expiry.rs. A partial index needs literals:
 -- status 3 is `queued`, and 640 is the flags RECLAIMED and STARTED.
@@ -125,6 +128,8 @@ CREATE INDEX tasks_by_expiry ON tasks (queue, (coalesce(ttl_from, enqueued_at) +
 -- The tasks that can overtake other due tasks, see claim.rs. Status 2 is `delayed`, and 5 is `retrying`.
 CREATE INDEX tasks_urgent ON tasks (queue, coalesce(new_priority, priority), key)
     WHERE status IN (2, 5) AND coalesce(new_priority, priority) > 0;
+-- The list of dead letters, whose status is 8.
+CREATE INDEX tasks_dead ON tasks (queue, dead_place) WHERE status = 8;
 -- For search.rs. The expressions keep other statements from using them.
 CREATE INDEX tasks_of_name ON tasks (name || '');
 CREATE INDEX tasks_of_group ON tasks (grp || '', name || '') WHERE grp IS NOT NULL;
@@ -176,12 +181,14 @@ CREATE INDEX keys_orphaned ON keys (queue, expires_at) WHERE orphaned = 1;
 -- The tasks with a unique key that merges calls are such a group, too.
 CREATE TABLE group_order (
     task       INTEGER PRIMARY KEY, -- tasks.seq
-    name       TEXT    NOT NULL,
+    name       TEXT    NOT NULL, -- of the order, or of the task if `grp` is a unique key
     grp        TEXT    NOT NULL,
     queue      INTEGER NOT NULL, -- queues.id
-    position   INTEGER,          -- see queue_states.sequence; NULL once the task has left the group
+    position   INTEGER,          -- see queue_states.sequence; NULL once the task has left the group, and 0 if it has
+                                 -- begun before an earlier one was requeued
     held_until INTEGER,          -- of a dead letter that holds the group: its place among the dead letters
-    is_key     INTEGER NOT NULL DEFAULT 0 -- 1: `grp` is a unique key
+    is_key     INTEGER NOT NULL DEFAULT 0, -- 1: `grp` is a unique key
+    place      INTEGER           -- the position to which a requeue returns it; NULL for the end
 ) STRICT, WITHOUT ROWID;
 CREATE INDEX group_order_by_position ON group_order (queue, is_key, name, grp, position) WHERE position IS NOT NULL;
 CREATE INDEX group_order_by_key ON group_order (grp) WHERE is_key = 1;
@@ -236,7 +243,7 @@ CREATE TABLE workflows (
     waits      TEXT,                       -- while it is suspended: what it waits for
     timer      INTEGER,                    -- its due time, if it has started and has one. It is 0 if the workflow is
                                            -- due and its cancellation was requested, because a pause does not stop it.
-    first_call BLOB                        -- if it has continued as new: the `pruned_payload` of its call
+    awaited_signals TEXT NOT NULL DEFAULT '[]' -- JSON, see `AdvanceRequest::awaited_signals`
 ) STRICT;
 CREATE INDEX workflows_by_timer ON workflows (queue, timer, task) WHERE timer IS NOT NULL;
 CREATE INDEX workflows_with_unreadable ON workflows (queue) WHERE unreadable = 1;
@@ -301,7 +308,8 @@ CREATE TABLE receipts (
     token      TEXT    NOT NULL PRIMARY KEY,
     queue      INTEGER NOT NULL, -- queues.id: the queue whose sweeps delete it
     at         INTEGER NOT NULL,
-    expires_at INTEGER NOT NULL
+    expires_at INTEGER NOT NULL,
+    hash       INTEGER           -- of the value of a signal with a key
 ) STRICT, WITHOUT ROWID;
 CREATE INDEX receipts_by_expiry ON receipts (queue, expires_at);
 

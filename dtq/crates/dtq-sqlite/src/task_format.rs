@@ -13,7 +13,7 @@
 //! |---|---|
 //! | delayed, retrying, waiting | the due time or the end of the time to live, whichever is earlier |
 //! | running | the end of the lease |
-//! | finished | the end of the retention |
+//! | finished | the end of the retention, which is [`Timestamp::NEVER`] for a dead letter that does not expire |
 //! | queued | the task's *place* in the order of starts, possibly with the [`PARKED`] bit |
 //!
 //! A place is `rank << SEQUENCE_BITS | sequence`, where `sequence` is a counter of the queue. Lower places start first,
@@ -79,9 +79,6 @@ macro_rules! col {
 
 /// A bit in the key of a queued task that waits in a lane. It is higher than all other bits, so parked tasks sort last.
 pub(crate) const PARKED: i64 = 1 << 46;
-
-/// The same bit in the key of a dead letter that does not expire. It adds more than 2,000 years to its retention.
-pub(crate) const LASTING: i64 = PARKED;
 
 /// The value of the column `worker` until the first claim. It must match the default in `schema.sql`.
 pub(crate) const NO_WORKER: i64 = 1 << 31;
@@ -179,6 +176,8 @@ bitflags::bitflags! {
         const INHERITS_PROTECTION = 1 << 28;
         /// The cancellation of the workflow was forced.
         const FORCED = 1 << 29;
+        /// See [`Policy::keeps_record`].
+        const KEEPS_RECORD = 1 << 30;
         /// The bits that apply to one attempt.
         const OF_ATTEMPT =
             Self::RECLAIMED.bits() | Self::SUSPECT.bits() | Self::RESUMING.bits() | Self::INTERRUPTED.bits();
@@ -195,6 +194,7 @@ impl TaskFlags {
             None => Self::empty(),
         };
         flags.set(Self::KNOWN_AS_WORKFLOW, task.policy.workflow);
+        flags.set(Self::KEEPS_RECORD, task.policy.keeps_record);
         flags.set(Self::GROUPED, task.group.is_some());
         flags.set(Self::SCHEDULED, task.schedule.is_some());
         flags.set(Self::ON_FAILURE, task.on_failure.is_some());
@@ -534,9 +534,9 @@ impl Head {
         self.status == Status::Queued && self.key >= PARKED
     }
 
-    /// Returns the key, without the [`PARKED`] or [`LASTING`] bit.
+    /// Returns the key, without the [`PARKED`] bit.
     pub(crate) fn place(&self) -> i64 {
-        if matches!(self.status, Status::Queued | Status::DeadLettered) { self.key & !PARKED } else { self.key }
+        if self.status == Status::Queued { self.key & !PARKED } else { self.key }
     }
 
     /// Returns true if the task is finished and its retention is over. Callers then treat it as deleted.
@@ -600,12 +600,15 @@ impl NewRow<'_> {
             ttl_from: if ttl_began_earlier { Some(now.minus(task.age()).as_millis()) } else { None },
             max_crashes: policy.max_crashes,
             schedule: task.schedule.as_deref(),
+            payload_hash: task.has_keys().then(|| task.payload_hashes().own.cast_signed()),
+            submitter: task.submitter.as_deref(),
         })?;
         Ok(conn.raw.last_insert_rowid())
     }
 }
 
 /// The columns `name`, `grp` and `is_key` of a row of `group_order`.
+#[derive(PartialEq, Eq)]
 pub(crate) struct OrderedGroup {
     pub(crate) name: String,
     pub(crate) group: String,
@@ -616,7 +619,8 @@ impl OrderedGroup {
     /// Returns the group that a new task would join.
     pub(crate) fn of(task: &NewTask) -> Self {
         let group = task.merge_key().or(task.group.as_deref()).unwrap_or_default();
-        Self { name: task.task.clone(), group: group.to_owned(), is_key: task.merge_key().is_some() }
+        let name = task.order_name().unwrap_or(&task.task).to_owned();
+        Self { name, group: group.to_owned(), is_key: task.merge_key().is_some() }
     }
 }
 
@@ -632,6 +636,7 @@ fn read_policy(row: &Row<'_>, flags: TaskFlags) -> JobResult<Policy> {
         workflow: flags.contains(TaskFlags::KNOWN_AS_WORKFLOW),
         timeout: row.get::<Option<i64>>(col!("timeout_ms"))?.map(duration),
         retention: duration(row.get(col!("retention_ms"))?),
+        keeps_record: flags.contains(TaskFlags::KEEPS_RECORD),
         dead_letter: row.get(col!("dead_letter"))?,
         ttl: row.get::<Option<i64>>(col!("ttl_ms"))?.map(duration),
     });

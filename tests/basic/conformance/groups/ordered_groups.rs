@@ -189,8 +189,10 @@ async fn random_operations_keep_the_order(w: &World) {
             0..=2 => group.extend(enqueue::<1>(w, Release).await),
             3 if !group.is_empty() => drop(w.cancel(&group.remove(random.usize(..group.len())).unwrap()).await),
             4 if !dead_letters.is_empty() => {
-                group.push_back(dead_letters.swap_remove(random.usize(..dead_letters.len())));
-                w.requeue(group.back().unwrap()).await;
+                // It returns to its place, but the task at the front stays there.
+                let id = dead_letters.swap_remove(random.usize(..dead_letters.len()));
+                w.requeue(&id).await;
+                group.insert(group.iter().skip(1).filter(|other| **other < id).count() + group.len().min(1), id);
             }
             _ if group.is_empty() => assert_none_starts(w).await,
             5 => w.retry(&only(w, &group[0]).await, Duration::ZERO).await,

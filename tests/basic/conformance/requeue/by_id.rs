@@ -140,6 +140,7 @@ async fn new_arguments_are_kept_byte_for_byte(w: &World) {
         let dead = w.running(task("a")).await;
         w.fail(&dead).await;
         let action = TaskAction::Requeue {
+            payload_hash: None,
             from: RequeueFrom::DeadLetters,
             payload: Some(Bytes::from_static(payload)),
             mode: RequeueMode::Continue,

@@ -201,7 +201,11 @@ async fn a_requeue_keeps_the_checkpoint_only_to_finish_the_same_work(w: &World) 
         }
 
         let mode = if restart { RequeueMode::Restart } else { RequeueMode::Continue };
-        w.act_on(id, TaskAction::Requeue { from: RequeueFrom::Finished, payload, mode, force: false }).await;
+        w.act_on(
+            id,
+            TaskAction::Requeue { payload_hash: None, from: RequeueFrom::Finished, payload, mode, force: false },
+        )
+        .await;
         assert_eq!(w.claim_one_of(queue).await.resumes, resumes, "{queue}");
         let record = w.record(id).await;
         assert_eq!(record.checkpoint.is_some(), resumes, "{queue}");

@@ -8,15 +8,14 @@ use dtq_tests::{World, on_all_stores, task};
 
 use crate::groups::ordered_groups::{assert_none_starts, enqueue, only};
 
-async fn a_requeued_task_that_released_its_group_goes_to_the_end(w: &World) {
+async fn a_requeued_task_that_released_its_group_follows_the_one_at_the_front(w: &World) {
     let [first, second, third] = enqueue(w, Release).await;
     w.fail(&only(w, &first).await).await;
     w.requeue(&first).await;
     assert_eq!(w.status(&first).await, Status::Waiting);
-    for id in [&second, &third] {
-        w.succeed(&only(w, id).await).await;
-    }
+    w.succeed(&only(w, &second).await).await;
     let again = only(w, &first).await;
+    assert_eq!(w.status(&third).await, Status::Waiting);
     assert_eq!((again.lease.attempt, w.record(&first).await.attempts.len()), (1, 1));
 }
 
@@ -44,7 +43,7 @@ async fn a_requeued_task_waits_for_its_turn_beyond_its_former_time_to_live(w: &W
     w.fail(&only(w, &first).await).await;
     w.advance(Duration::from_secs(2));
     assert_none_starts(w).await;
-    assert_eq!(w.status(&second).await, Status::Expired);
+    assert_eq!(w.status(&second).await, Status::DeadLettered);
 
     w.requeue(&second).await;
     w.advance(Duration::from_secs(2));
@@ -54,6 +53,6 @@ async fn a_requeued_task_waits_for_its_turn_beyond_its_former_time_to_live(w: &W
 
 on_all_stores! {
     a_requeued_task_waits_for_its_turn_beyond_its_former_time_to_live,
-    a_requeued_task_that_released_its_group_goes_to_the_end,
+    a_requeued_task_that_released_its_group_follows_the_one_at_the_front,
     a_dead_letter_holds_its_group_and_is_requeued_at_the_front,
 }

@@ -59,8 +59,13 @@ async fn a_requeue_with_new_arguments_does_not_discard_a_superseded_dead_letter(
     w.fail(&old).await;
     let by = w.enqueue(call(2)).await;
     let payload = Some("{}".into());
-    let requeue =
-        TaskAction::Requeue { from: RequeueFrom::DeadLetters, payload, mode: RequeueMode::Continue, force: false };
+    let requeue = TaskAction::Requeue {
+        payload_hash: None,
+        from: RequeueFrom::DeadLetters,
+        payload,
+        mode: RequeueMode::Continue,
+        force: false,
+    };
     assert_eq!(w.act_on(&old.lease.task_id, requeue).await, ActionOutcome::Superseded { by, discarded: false });
     assert_eq!(w.stats().await.dead_letters, 1);
 }
@@ -79,9 +84,8 @@ async fn a_cancelled_successor_is_requeued_once_the_earlier_task_has_ended(w: &W
 async fn a_task_is_not_requeued_while_another_has_its_idempotency_key(w: &World) {
     let dead = w.running(task("a").key("k")).await;
     w.fail(&dead).await;
-    w.advance(25 * 60 * MINUTE);
-    let owner = w.running(task("a").key("k")).await;
-    let requeue = TaskAction::requeue(RequeueFrom::DeadLetters);
+    let owner = w.running(task("a").key("k").replacing()).await;
+    let requeue = TaskAction::requeue(RequeueFrom::Unsuccessful);
     let conflict = ActionOutcome::KeyConflict(owner.lease.task_id.clone());
     assert_eq!(w.act_on(&dead.lease.task_id, requeue.clone()).await, conflict);
     w.succeed(&owner).await;

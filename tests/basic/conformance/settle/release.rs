@@ -105,7 +105,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 async fn signal(w: &World, workflow: &Delivery) {
     let value = serde_json::value::to_raw_value(&()).unwrap();
     let workflow = workflow.lease.task_id.clone();
-    let request = SignalRequest { id: workflow.to_string(), workflow, name: "go".into(), value };
+    let request = SignalRequest { key: None, id: workflow.to_string(), workflow, name: "go".into(), value };
     assert_eq!(w.store().signal(request).await.unwrap(), SignalOutcome::Stored);
 }
 
@@ -233,7 +233,7 @@ async fn a_delivered_history_equals_the_stored_one(w: &World) {
         w.settle_to(&workflow, suspension(SuspensionKind::Idle, None), Status::Waiting).await;
         let value = serde_json::value::to_raw_value(&text).unwrap();
         w.store()
-            .signal(SignalRequest { id: id.to_string(), workflow: id.clone(), name: "go".into(), value })
+            .signal(SignalRequest { key: None, id: id.to_string(), workflow: id.clone(), name: "go".into(), value })
             .await
             .unwrap();
         assert_eq!(w.status(id).await, Status::Queued);

@@ -55,6 +55,10 @@ async fn in_status(w: &World, status: Status) {
     w.advance(Idempotency::DEFAULT_KEEP / 2);
     assert_answered(w, &id).await;
     w.advance(Idempotency::DEFAULT_KEEP / 2 + SECOND);
+    if status == Status::DeadLettered {
+        assert_answered(w, &id).await;
+        w.advance(dtq::types::Policy::DEAD_LETTER_RETENTION);
+    }
     assert_eq!(w.find_by_key("k").await, None, "{status}");
     assert!(w.enqueue_again(keyed()).await.is_new(), "{status}");
 }
@@ -109,7 +113,7 @@ async fn a_key_stays_in_progress_through_retries_snoozes_and_releases(w: &World)
     assert_eq!((&taken.lease.task_id, taken.reclaimed), (&id, true));
     assert_in_progress(w, &id).await;
     w.cancel(&id).await;
-    assert_in_progress(w, &id).await;
+    assert_replies(w, &id, conflict(&id, KeyConflict::BeingCancelled), KeyConflict::OtherArguments).await;
     w.succeed(&taken).await;
     assert_answered(w, &id).await;
 }
@@ -120,8 +124,7 @@ async fn a_task_that_is_lost_or_obeys_a_cancellation_ends_its_key(w: &World) {
     assert!(w.sweep(1).await.is_empty());
     assert_eq!(w.status(&lost).await, Status::DeadLettered);
     assert_answered(w, &lost).await;
-    w.advance(Idempotency::DEFAULT_KEEP + SECOND);
-    let held = w.running(keyed()).await;
+    let held = w.running(keyed().replacing()).await;
     w.cancel(&held.lease.task_id).await;
     w.settle_to(&held, dtq::store::Transition::Release, Status::Cancelled).await;
     assert_answered(w, &held.lease.task_id).await;

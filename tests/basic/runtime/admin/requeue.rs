@@ -63,15 +63,15 @@ async fn many_are_requeued_but_for_those_whose_key_is_owned(w: &World) {
     assert_eq!(conflicts, [(held, owner), (second, first)]);
 }
 
-async fn only_one_dead_letter_with_an_idempotency_key_is_requeued(w: &World) {
+async fn only_one_task_with_an_idempotency_key_is_requeued(w: &World) {
     let mut ids = Vec::new();
     for _ in 0..2 {
-        let letter = w.running(task("quick").key("k")).await;
-        w.fail(&letter).await;
+        let failed = w.running(task("quick").key("k").no_dead_letter().retention(Duration::from_hours(240))).await;
+        w.fail(&failed).await;
         w.advance(Duration::from_secs(2 * 24 * 3600));
-        ids.push(letter.lease.task_id);
+        ids.push(failed.lease.task_id);
     }
-    let report = client(w).queue(DEFAULT).dead_letters().requeue("fixed").await.expect("requeue");
+    let report = client(w).queue(DEFAULT).tasks().status(Status::Failed).requeue("fixed").await.expect("requeue");
     assert_eq!((report.done, report.key_conflicts.len()), (1, 1));
     assert_eq!(w.try_requeue(&ids[1]).await, ActionOutcome::KeyConflict(ids[0].clone()));
     assert_eq!(w.enqueue_again(task("quick").key("k")).await, in_progress(&ids[0]));
@@ -170,7 +170,7 @@ on_all_stores! {
     a_requeue_is_refused_while_another_task_owns_the_key,
     a_key_that_is_owned_for_a_period_counts_after_its_task_too,
     many_are_requeued_but_for_those_whose_key_is_owned,
-    only_one_dead_letter_with_an_idempotency_key_is_requeued,
+    only_one_task_with_an_idempotency_key_is_requeued,
     all_that_match_are_requeued,
     what_dies_again_meanwhile_is_left_for_the_next_time,
     a_succeeded_task_runs_again_only_when_that_is_insisted_on,

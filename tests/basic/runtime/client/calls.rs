@@ -27,8 +27,7 @@ async fn a_call_with_a_key_that_is_awaited_again_makes_no_second_task(w: &World)
     let fixture = WorkerFixture::new(w);
     let mut call = spawned_or_joined::enqueue(1).idempotency_key("k").on(&fixture.client);
     let first = (&mut call).await.unwrap();
-    let again = call.await.unwrap_err();
-    assert!(matches!(&again, EnqueueError::InProgress { id, .. } if id == first.id()), "{again:?}");
+    assert_eq!(call.await.unwrap().id(), first.id());
     assert_eq!(w.stats().await.queued, 1);
 }
 

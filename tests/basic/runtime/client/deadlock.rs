@@ -68,7 +68,7 @@ async fn awaits_in_order(#[state] probe: &Probe, account: u64, awaited: Option<T
     true
 }
 
-#[dtq::task(queue = "deadlocks", group = "{account}", ordered)]
+#[dtq::task(queue = "deadlocks", group = "{account}", ordered(name = "another"))]
 async fn awaits_under_another_name(#[state] probe: &Probe, account: u64, awaited: TaskId) -> bool {
     probe.note(account.to_string());
     may_await(awaited).await

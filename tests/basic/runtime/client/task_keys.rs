@@ -36,10 +36,8 @@ async fn a_key_of_the_arguments_makes_one_task(w: &World) {
     let fixture = WorkerFixture::new(w);
     let first = pays_once::enqueue(17, 500).on(&fixture.client).await.unwrap();
     assert!(!first.is_duplicate());
-    let error = pays_once::enqueue(17, 500).on(&fixture.client).await.unwrap_err();
-    let EnqueueError::InProgress { id, key, .. } = &error else { panic!("{error:?}") };
-    assert_eq!((id, key.as_str()), (first.id(), "order-17"));
-    assert!(error.to_string().contains("\"order-17\" is in use"), "{error}");
+    let again = pays_once::enqueue(17, 500).on(&fixture.client).await.unwrap();
+    assert!(again.is_duplicate() && again.id() == first.id());
     let other = pays_once::enqueue(18, 900).on(&fixture.client).await.unwrap();
     let worker = fixture.worker().await;
     assert_eq!(first.result(TIMEOUT).await.unwrap(), 500);
@@ -105,8 +103,7 @@ async fn a_renamed_function_keeps_its_keys_with_its_stored_name(w: &World) {
     let fixture = WorkerFixture::new(w);
     let old = w.enqueue(task("pays_back").key("order-17").payload(r#"{"order":17,"reason":""}"#)).await;
     assert_eq!(refunds_once::by_key("order-17").on(&fixture.client).await.unwrap().unwrap().id(), &old);
-    let error = refunds_once::enqueue(17, String::new()).on(&fixture.client).await.unwrap_err();
-    assert!(matches!(&error, EnqueueError::InProgress { id, .. } if *id == old), "{error:?}");
+    assert_eq!(refunds_once::enqueue(17, String::new()).on(&fixture.client).await.unwrap().id(), &old);
 }
 
 async fn a_call_of_a_task_with_aliases_cannot_have_a_key(w: &World) {
@@ -128,8 +125,7 @@ async fn a_call_that_is_sent_again_names_its_first_task(w: &World) {
     let fixture = WorkerFixture::new(w);
     let mut call = pays_once::enqueue(17, 500).on(&fixture.client);
     let first = (&mut call).await.unwrap();
-    let error = (&mut call).await.unwrap_err();
-    assert!(matches!(&error, EnqueueError::InProgress { id, .. } if id == first.id()), "{error:?}");
+    assert_eq!((&mut call).await.unwrap().id(), first.id());
     let mut call = syncs::enqueue(1, 1).unique("x").unique_mode(UniqueMode::UntilFinished).on(&fixture.client);
     let first = (&mut call).await.unwrap();
     assert_eq!((&mut call).await.unwrap().id(), first.id());
@@ -148,12 +144,10 @@ async fn many_calls_are_answered_one_by_one(w: &World) {
     let answers = calls().enqueue_each().await.unwrap();
     let created: Vec<_> =
         answers.iter().map(|reply| reply.as_ref().map(|handle| !handle.is_duplicate()).ok()).collect();
-    assert_eq!(created, [Some(true), None, Some(false)]);
-    let EnqueueError::InProgress { id, .. } = answers[1].as_ref().unwrap_err() else { panic!("{:?}", answers[1]) };
-    assert_eq!(id, taken.id());
+    assert_eq!(created, [Some(true), Some(false), Some(false)]);
+    assert_eq!(answers[1].as_ref().unwrap().id(), taken.id());
     let first = answers[0].as_ref().unwrap();
-    let error = calls().await.unwrap_err();
-    assert!(matches!(&error, EnqueueError::InProgress { id, .. } if id == first.id()), "{error:?}");
+    assert_eq!(calls().await.unwrap()[0].id(), first.id());
     assert_eq!(w.stats().await.queued, 102);
 }
 

@@ -278,7 +278,26 @@ async fn a_key_belongs_to_its_function_unless_it_is_shared(w: &World) {
     worker.stop().await;
 }
 
+async fn a_result_without_a_scope_never_skips_work_in_silence(w: &World) {
+    let earlier = w.running(dtq_tests::task("earlier")).await;
+    let (lease, key) = (earlier.lease.clone(), "order-17".to_owned());
+    let begin = dtq::store::BeginOnceRequest { lease: lease.clone(), key: key.clone(), aliases: Vec::new(), run: 1 };
+    w.store().begin_once(begin).await.unwrap();
+    let done = Some(("null".into(), HOUR));
+    w.store().end_once(dtq::store::EndOnceRequest { lease, key, run: 1, done }).await.unwrap();
+    w.succeed(&earlier).await;
+
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    for _ in 0..2 {
+        let error = once_refund::enqueue().on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap_err();
+        assert!(error.to_string().contains("call `ctx.once_shared`, and otherwise use another key"), "{error}");
+    }
+    worker.stop().await;
+}
+
 on_all_stores! {
+    a_result_without_a_scope_never_skips_work_in_silence,
     a_call_inside_one_with_the_same_key_fails_instead_of_waiting,
     a_key_belongs_to_its_function_unless_it_is_shared,
     a_retry_does_not_repeat_what_was_done,

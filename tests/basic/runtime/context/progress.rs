@@ -273,7 +273,8 @@ mod redis_only {
     /// A worker behind a proxy, with one such task that waits for the test.
     async fn behind_a_proxy(w: &World, drain: Duration) -> (WorkerFixture<'_>, Proxy, RunningWorker, Handle<u32>) {
         let proxy = Proxy::to(w.server().port()).await.unwrap();
-        let fixture = WorkerFixture { client: Client::connect(&proxy.url()).unwrap(), ..WorkerFixture::new(w) };
+        let client = Client::connect(&proxy.url()).unwrap().with_key_ring(dtq::KeyRing::unencrypted());
+        let fixture = WorkerFixture { client, ..WorkerFixture::new(w) };
         let worker = fixture.worker_with(WorkerFixture::config().drain_timeout(drain)).await;
         let handle = reports_late::enqueue().on(&Client::with_store(w.store())).await.unwrap();
         fixture.probe.wait_for("runs", 1).await;

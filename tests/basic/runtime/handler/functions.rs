@@ -123,8 +123,7 @@ async fn calls_with_a_key_that_are_sent_again_make_no_second_task(w: &World) {
     assert_eq!(w.stats().await.queued, 400, "without a key each is another task");
     let mut call = add::enqueue(1, 2).queue("keyed").idempotency_key("k").on(&fixture.client);
     let first = (&mut call).await.unwrap();
-    let error = (&mut call).await.unwrap_err();
-    assert!(matches!(&error, EnqueueError::InProgress { id, .. } if id == first.id()), "{error:?}");
+    assert_eq!((&mut call).await.unwrap().id(), first.id());
     let worker = fixture.worker_with(WorkerFixture::config().queues([queue("keyed")])).await;
     assert_eq!(first.result(TIMEOUT).await.unwrap(), 3);
     let late = (&mut call).await.unwrap();

@@ -56,7 +56,7 @@ async fn a_known_idempotency_key_with_other_arguments_is_reported(w: &World) {
     let client = Client::with_store(w.store());
     let call = |cents| bills_order::enqueue("17".into(), cents).on(&client);
     call(500).await.unwrap();
-    assert!(matches!(call(500).await, Err(EnqueueError::InProgress { .. })));
+    assert!(call(500).await.unwrap().is_duplicate());
     assert!(matches!(call(900).await, Err(EnqueueError::OtherArguments { .. })));
     w.succeed(&w.claim_one().await).await;
     assert!(call(500).await.unwrap().is_duplicate());
@@ -181,8 +181,7 @@ async fn calls_with_equal_hash_sets_are_equal(w: &World) {
     assert_eq!(indexes_tagged_pages::enqueue(pages()).on(&client).await.unwrap().id(), first.id());
 
     counts_tagged_pages::enqueue(7, pages()).on(&client).await.unwrap();
-    let error = counts_tagged_pages::enqueue(7, pages()).on(&client).await.unwrap_err();
-    assert!(matches!(error, EnqueueError::InProgress { .. }), "{error}");
+    assert!(counts_tagged_pages::enqueue(7, pages()).on(&client).await.unwrap().is_duplicate());
 }
 
 async fn a_corrected_call_learns_that_the_task_of_its_key_has_failed(w: &World) {

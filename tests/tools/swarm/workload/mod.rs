@@ -108,7 +108,7 @@ impl Caller<'_> {
             let sent = now();
             match self.label(key, call()).await {
                 Ok(handle) => Ok(Ok(Reply { id: handle.id().clone(), is_new: !handle.is_duplicate(), sent })),
-                Err(EnqueueError::InProgress { id, .. } | EnqueueError::NotSucceeded { id, .. }) => {
+                Err(EnqueueError::BeingCancelled { id, .. } | EnqueueError::NotSucceeded { id, .. }) => {
                     Ok(Ok(Reply { id, is_new: false, sent }))
                 }
                 Err(EnqueueError::Store { cause, .. }) if cause.is_transient() => Err(cause),

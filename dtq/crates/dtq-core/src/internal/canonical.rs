@@ -11,7 +11,7 @@ use fnv::FnvHasher;
 use serde_json::value::RawValue;
 
 use super::codec::{MAX_DEPTH, json};
-use crate::types::stored_secrets;
+use crate::types::{NewTask, PayloadHashes, stored_secrets};
 
 /// Returns the canonical text of a value: no whitespace, sorted fields, and only necessary escapes. Values with the
 /// same canonical text can replace each other. Text that is not JSON is returned unchanged.
@@ -25,6 +25,11 @@ pub fn call_text(json: &[u8]) -> Vec<u8> {
     Comparison::SameKey.text(json)
 }
 
+/// Returns the text that a [`Fingerprint`] hashes.
+pub fn compared_text(json: &[u8]) -> Vec<u8> {
+    Comparison::SameCall.text(json)
+}
+
 /// Returns a hash of the canonical [`text`].
 pub fn text_hash(json: &[u8]) -> u64 {
     let mut hash = FnvHasher::default();
@@ -32,12 +37,26 @@ pub fn text_hash(json: &[u8]) -> u64 {
     hash.finish()
 }
 
-/// Returns the hash by which calls with the same key are compared. It ignores secrets, and what a [`Fingerprint`]
-/// ignores.
+/// Returns a hash that ignores secrets, and what a [`Fingerprint`] ignores.
 pub fn payload_hash(payload: &[u8]) -> u64 {
     let mut fingerprint = Fingerprint::default();
     fingerprint.add(&stored_secrets::redact(payload));
     fingerprint.finish()
+}
+
+impl PayloadHashes {
+    /// Returns only the [`payload_hash`].
+    pub fn of(payload: &[u8]) -> Self {
+        Self { own: payload_hash(payload), others: Vec::new() }
+    }
+}
+
+impl NewTask {
+    /// Returns the hashes by which the call is compared with the task that has its key.
+    #[doc(hidden)]
+    pub fn payload_hashes(&self) -> PayloadHashes {
+        self.hashes.clone().unwrap_or_else(|| PayloadHashes::of(&self.payload))
+    }
 }
 
 /// A hash of values that tells whether a call is repeated. Beyond the canonical [`text`], it ignores fields that are
@@ -50,7 +69,7 @@ pub struct Fingerprint(FnvHasher);
 impl Fingerprint {
     /// Adds a JSON value.
     pub fn add(&mut self, json: &[u8]) {
-        self.0.write(&Comparison::SameCall.text(json));
+        self.0.write(&compared_text(json));
         self.0.write(b"\n");
     }
 

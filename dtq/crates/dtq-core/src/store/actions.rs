@@ -85,6 +85,8 @@ pub enum TaskAction {
         from: RequeueFrom,
         /// A payload that replaces the stored one. The task then loses its checkpoint.
         payload: Option<Bytes>,
+        /// The [hash](crate::types::NewTask::hashes) of that payload; `None` for its plain one.
+        payload_hash: Option<u64>,
         /// Whether the tasks resume, restart or are cancelled.
         mode: RequeueMode,
         /// True if the client sends the request despite [`ActionOutcome::NeedsForce`]. The store ignores it.
@@ -103,8 +105,9 @@ pub enum TaskAction {
     /// - A task that stays queued moves to the end of its priority if any option has changed. Its waiting time is not
     ///   reset.
     Change(CheckedChanges),
-    /// Requests that unfinished workflows drop their unreadable signals, and resumes them.
-    DropSignals,
+    /// Requests that unfinished workflows drop their unread signals with this name, or else their unreadable ones, and
+    /// resumes them.
+    DropSignals(Option<String>),
     /// Removes dead letters from the list. Their records are marked as discarded and kept for the rest of their
     /// retention.
     Discard,
@@ -128,7 +131,7 @@ pub enum TaskAction {
 impl TaskAction {
     /// Returns a requeue without options.
     pub const fn requeue(from: RequeueFrom) -> Self {
-        Self::Requeue { from, payload: None, mode: RequeueMode::Continue, force: false }
+        Self::Requeue { from, payload: None, payload_hash: None, mode: RequeueMode::Continue, force: false }
     }
 
     /// Returns the target for the audit log, given a description of the tasks.
@@ -155,7 +158,7 @@ impl TaskAction {
             Self::Requeue { .. } => AuditAction::Requeue,
             Self::RunNow => AuditAction::RunNow,
             Self::Change(_) => AuditAction::Change,
-            Self::DropSignals => AuditAction::DropSignals,
+            Self::DropSignals(_) => AuditAction::DropSignals,
             Self::Discard => AuditAction::Discard,
             Self::Purge => AuditAction::PurgeDeadLetters,
             Self::Cancel { .. } => AuditAction::Cancel,

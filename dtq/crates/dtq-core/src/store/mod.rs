@@ -90,8 +90,8 @@ pub use transactions::{Selection, TransactionOutcome, TransactionRequest, Transa
 pub use workers::{Fleet, Heartbeat, HeartbeatReply, HeartbeatScope, Member, WorkerStore, read_relay};
 pub use workflows::{
     AdvanceRequest, CancelMode, CancelStepsRequest, FailureStage, History, HistoryCursor, HistoryEntry, KeptStep,
-    MAX_STEPS_PER_TASK, MAX_UNREAD_SIGNALS, Milestone, Replacement, ShortHistory, SignalOutcome, SignalRequest,
-    StepEnd, StepStore, Suspension, SuspensionKind, WorkflowStore,
+    MAX_STEPS_PER_TASK, MAX_UNREAD_SIGNALS, Milestone, Replacement, ShortHistory, SignalKey, SignalOutcome,
+    SignalRequest, StepEnd, StepStore, Suspension, SuspensionKind, UNREAD_SIGNAL, WorkflowStore,
 };
 
 use crate::types::Timestamp;

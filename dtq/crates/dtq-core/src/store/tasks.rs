@@ -28,9 +28,13 @@ pub trait TaskStore: Send + Sync {
     /// Keys belong to a queue and a task name.
     ///
     /// For each task:
-    /// 1. If its idempotency key belongs to another task, no task is stored. The call is refused while that task is
-    ///    unfinished, and if there is a [`KeyConflict`]. Otherwise the reply contains its id. A key is free once its
-    ///    task is deleted or its retention is over.
+    /// 1. If its idempotency key belongs to another task, no task is stored. The call is refused if there is a
+    ///    [`KeyConflict`]. Otherwise the reply contains the id of that task. A key is free once its task is deleted, or
+    ///    its `keep` is over and the task is no dead letter.
+    ///
+    ///    With [`NewTask::replaces_failed`], the key of a task that has ended without success counts as free. If a new
+    ///    task takes it, the old one's dead letter is discarded, unless it may owe a cleanup. If that has held the same
+    ///    ordered group, the new task gets its position.
     /// 2. If it has a unique key, the [`UniqueMode`] decides:
     ///    - If the mode skips duplicates, the call returns the task that owns the key, and says whether its payload
     ///      differs. The key is free once its task is deleted or finished, unless its period is still running. It is
@@ -191,8 +195,10 @@ pub enum EnqueueOutcome {
     Existing {
         /// The id of that task.
         id: TaskId,
-        /// True when its payload differs from the one in the call. Secrets are not compared.
+        /// True when its arguments differ from those of the call.
         other_arguments: bool,
+        /// True if it has the idempotency key, and is unfinished.
+        in_progress: bool,
     },
     /// The store made no task, and the call fails.
     Refused(Refusal),
@@ -200,24 +206,17 @@ pub enum EnqueueOutcome {
 
 impl EnqueueOutcome {
     /// Returns the reply for a call whose key belongs to the task `id`.
-    pub const fn of_key(
-        id: TaskId,
-        other_arguments: bool,
-        is_in_progress: bool,
-        conflict: Option<KeyConflict>,
-    ) -> Self {
+    pub const fn of_key(id: TaskId, other_arguments: bool, in_progress: bool, conflict: Option<KeyConflict>) -> Self {
         match conflict {
             Some(conflict) => Self::Refused(Refusal::Key { id, other_arguments, conflict }),
-            None if is_in_progress => Self::Refused(Refusal::InProgress { id, other_arguments }),
-            None => Self::Existing { id, other_arguments },
+            None => Self::Existing { id, other_arguments, in_progress },
         }
     }
 
     /// Returns the task that has a key of the call, and whether it has other arguments.
     pub const fn key_owner(&self) -> Option<(&TaskId, bool)> {
         match self {
-            Self::Existing { id, other_arguments }
-            | Self::Refused(Refusal::InProgress { id, other_arguments } | Refusal::Key { id, other_arguments, .. }) => {
+            Self::Existing { id, other_arguments, .. } | Self::Refused(Refusal::Key { id, other_arguments, .. }) => {
                 Some((id, *other_arguments))
             }
             Self::New(_) | Self::Refused(Refusal::Full(_) | Refusal::WouldOvertake) => None,
@@ -227,16 +226,19 @@ impl EnqueueOutcome {
 
 /// Why the task that owns a key will not do what a call asks for.
 ///
-/// The idempotency key of a call that merges has no conflicts, because later calls change and replace its task.
+/// The idempotency key of a call that merges has only the first of these conflicts, because later calls change and
+/// replace its task.
 ///
 /// A row of an outbox, a committed request and a detached task have no caller to refuse. So the store keeps such a call
 /// as a dead letter, without its keys, order, delay, time to live and `on_failure` task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum KeyConflict {
+    /// The call has a [submitter](NewTask::submitter), and the task with the idempotency key has another one or none.
+    OtherCaller,
     /// The task with the idempotency key has other arguments, and has succeeded or may still do so.
     OtherArguments,
-    /// A workflow that is being cancelled has the unique key.
+    /// A task that is being cancelled has the idempotency key, or such a workflow has the unique key.
     BeingCancelled,
     /// The task with the idempotency key has ended with this status, which is no success.
     #[serde(untagged)]
@@ -254,13 +256,6 @@ pub enum Refusal {
         other_arguments: bool,
         /// The reason.
         conflict: KeyConflict,
-    },
-    /// An unfinished task has the idempotency key.
-    InProgress {
-        /// The id of that task.
-        id: TaskId,
-        /// True when its payload differs from the one in the call.
-        other_arguments: bool,
     },
     /// The queue is full.
     Full(QueueFull),

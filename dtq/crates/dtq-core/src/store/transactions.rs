@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use serde_json::value::RawValue;
 
-use super::{ChangeRefusal, CheckedChanges, KeyConflict, QueueFull, Result, SignalOutcome};
+use super::{ChangeRefusal, CheckedChanges, KeyConflict, QueueFull, Result, SignalKey, SignalOutcome};
 use crate::types::{Actor, Lease, NewTask, QueueName, TaskId};
 
 /// Lets the application make requests on its own connection, at any isolation level.
@@ -44,8 +44,9 @@ pub enum TransactionRequest {
     Cancel(Selection, Actor),
     /// Changes tasks in the backlog.
     Change(Selection, CheckedChanges, Actor),
-    /// Sends the signal with this name and value.
-    Signal(Selection, String, Box<RawValue>),
+    /// Sends the signal with this name, value and key. If the workflow ends before the commit, or the key then belongs
+    /// to another value, the signal becomes a [dead letter](super::UNREAD_SIGNAL).
+    Signal(Selection, String, Box<RawValue>, Option<SignalKey>),
     /// Lets a task succeed with this result. Both the statement and the commit fail unless the lease is current.
     /// Afterwards, the attempt can still renew and report, and its settlement changes nothing.
     Complete(Lease, Option<Bytes>),

@@ -10,11 +10,16 @@ use tokio::time::Instant;
 
 use super::errors::Result;
 use super::tasks::Settlement;
-use crate::types::{Failure, Lease, NewTask, QueueName, Status, TaskId, Timestamp};
+use crate::types::{Failure, Lease, NewTask, PayloadHashes, QueueName, Status, TaskId, Timestamp};
 
-/// The maximum number of signals that a workflow may have left unread. For a signal that a suspended workflow
-/// [waits for](Suspension::waits_for) the limit is twice as high, so that signals with other names cannot lock it out.
+/// The maximum number of signals that a workflow may have left unread. For a name that it
+/// [has waited for](AdvanceRequest::awaited_signals), the limit is twice as high, so that other names cannot lock
+/// it out.
 pub const MAX_UNREAD_SIGNALS: u64 = 1000;
+
+/// The name of the dead letter that keeps a signal which its workflow has never read. Its arguments are the `workflow`,
+/// and the `name` and the `value` of the signal.
+pub const UNREAD_SIGNAL: &str = "dtq.unread_signal";
 
 /// The maximum number of steps that may wait for one task because it owns their key. They all end in one transition.
 pub const MAX_STEPS_PER_TASK: u64 = 1000;
@@ -44,6 +49,9 @@ pub trait WorkflowStore: Send + Sync {
     async fn history_page(&self, workflow: &TaskId, after: &HistoryCursor) -> Result<(History, bool)>;
 
     /// Adds a signal to the history of an unfinished workflow or a dead letter. Resumes the workflow if it is waiting.
+    ///
+    /// If the workflow has accepted a signal with the same [key](SignalKey) within
+    /// [`RECEIPT_RETENTION`](super::RECEIPT_RETENTION), nothing changes, whatever its status is by now.
     async fn signal(&self, signal: SignalRequest) -> Result<SignalOutcome>;
 
     /// Returns up to `limit` unfinished workflows whose latest write had [`AdvanceRequest::has_unreadable_signals`].
@@ -230,6 +238,8 @@ pub enum HistoryEntry {
     },
     /// An operator wants the unreadable signals to be dropped.
     DropSignals,
+    /// An operator wants the unread signals with this name to be dropped.
+    DropSignalsNamed(String),
     /// The backoff of the workflow was ended early, which also ends those of its inline steps.
     RunNow,
 }
@@ -306,6 +316,8 @@ pub struct AdvanceRequest {
     pub writes: u64,
     /// How many of [`History::signals`] are no longer unread.
     pub handled_signals: u64,
+    /// The latest names for which the function has waited, whether it still does or not.
+    pub awaited_signals: Vec<String>,
     /// True if a worker could not decode or decrypt one of the unread signals.
     pub has_unreadable_signals: bool,
     /// True to refuse the request if the workflow's cancellation was requested. A worker sets it while it knows of no
@@ -406,14 +418,34 @@ pub struct SignalRequest {
     pub name: String,
     /// Its value.
     pub value: Box<RawValue>,
+    /// Its idempotency key.
+    pub key: Option<SignalKey>,
+}
+
+/// The idempotency key of a signal. It belongs to one workflow.
+#[derive(Debug, Clone)]
+pub struct SignalKey {
+    /// The key, together with the name of the signal.
+    pub text: String,
+    /// The hashes of the signal's value.
+    pub hashes: PayloadHashes,
+}
+
+impl SignalKey {
+    /// Creates the key of a signal with this name. `interface.sql` in `dtq-postgres` builds the same text.
+    pub fn new(name: &str, key: &str, hashes: PayloadHashes) -> Self {
+        Self { text: format!("{}:{name}:{key}", name.len()), hashes }
+    }
 }
 
 /// The reply to a [`SignalRequest`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SignalOutcome {
-    /// The signal is stored.
+    /// The signal is stored, by this call or an earlier one with its key.
     Stored,
+    /// A signal with the same key and another value is stored.
+    OtherValue,
     /// The workflow has ended or is [about to end](AdvanceRequest::closes_after), and has this status. A dead letter
     /// still accepts signals, unless it was discarded or its error kind is `cleanup` or `undone`.
     Finished(Status),

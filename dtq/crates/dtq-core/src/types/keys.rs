@@ -9,20 +9,39 @@ use super::timestamp::as_millis;
 /// The maximum length of a key in bytes. A key is any text.
 pub const MAX_KEY_LEN: usize = 512;
 
+/// The hashes by which a call is compared with the task that has its key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct PayloadHashes {
+    /// The one that is stored with a new task.
+    pub own: u64,
+    /// Those that an equal call may have stored earlier, for example with another encryption key.
+    pub others: Vec<u64>,
+}
+
+impl PayloadHashes {
+    /// Returns true if a task with this hash has the same arguments.
+    pub fn matches(&self, stored: u64) -> bool {
+        self.own == stored || self.others.contains(&stored)
+    }
+}
+
 /// An idempotency key, which makes it safe to repeat an enqueue. See
 /// [`Call::idempotency_key`].
 ///
-/// While the key's task is unfinished, another call with the key fails with
-/// [`EnqueueError::InProgress`]. After its success, a call returns that task for as long as the key is remembered.
-/// A call fails with another error if its arguments differ, or if the task has ended without success.
+/// The same call with the key returns that task, while it is unfinished and after its success. A call fails if its
+/// arguments differ, if the task is being cancelled, or if it has ended without success and the call does not
+/// [replace] it.
 ///
 /// Keys belong to a queue and a task name: `order-17` of the task `charge` and `order-17` of the task `refund` are
 /// different keys.
 ///
 /// # Comparing arguments
-/// Arguments are compared by value, and a `null` field equals a missing one. Secrets and metadata are ignored. The
-/// order of an array matters. A Rust call sorts a `HashSet` by the JSON text of its items, so equal sets are equal.
-/// Callers that pass JSON must use that order too.
+/// Arguments are compared by value. A `null` field and an `#[arg(default)]` at its default equal a missing one.
+/// Metadata and arguments with `#[arg(compare = false)]` are ignored. The order of an array matters. A Rust call sorts
+/// a `HashSet` by the JSON text of its items, so equal sets are equal. Callers that pass JSON must use that order too.
+///
+/// Secrets are compared by an HMAC under the encryption key, for as long as the caller's key ring has that key.
 ///
 /// A workflow that has continued as new is compared by its first arguments, unless a requeue has given it others.
 ///
@@ -35,13 +54,13 @@ pub const MAX_KEY_LEN: usize = 512;
 /// If a call also has a unique key, the idempotency key is checked first. A call that is then skipped because of its
 /// unique key does not take the idempotency key.
 ///
-/// A key never expires while its task is unfinished. If the task's record is deleted, the key is free for the next
-/// call. A step that its workflow cancels releases its key at once, unless it is a child workflow in which a
-/// compensation has run, at any depth.
+/// A key never expires while its task is unfinished or a dead letter. If the task's record is deleted, the key is free
+/// for the next call. A step that its workflow cancels releases its key at once, unless it is a child workflow in which
+/// a compensation has run, at any depth.
 ///
 /// [`Call::idempotency_key`]: https://docs.rs/dtq/latest/dtq/struct.Call.html#method.idempotency_key
-/// [`EnqueueError::InProgress`]: https://docs.rs/dtq/latest/dtq/enum.EnqueueError.html#variant.InProgress
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// [replace]: https://docs.rs/dtq/latest/dtq/struct.Call.html#method.replace_failed
+#[derive(Debug, Clone, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Idempotency {
@@ -50,21 +69,36 @@ pub struct Idempotency {
     /// How long the key is remembered after the end of its task.
     #[serde(rename = "keep_ms", with = "as_millis")]
     pub keep: Duration,
+    /// True after [`Idempotency::keep`], even with the default time.
+    #[serde(skip)]
+    is_keep_set: bool,
+}
+
+impl PartialEq for Idempotency {
+    fn eq(&self, other: &Self) -> bool {
+        self.key == other.key && self.keep == other.keep
+    }
 }
 
 impl Idempotency {
     /// The default time for which a key is remembered: 24 hours.
     pub const DEFAULT_KEEP: Duration = Duration::from_secs(24 * 3600);
 
-    /// Creates a key that is remembered for [`Idempotency::DEFAULT_KEEP`].
+    /// Creates a key that is remembered for the `keep` in the task's attribute, or else for
+    /// [`Idempotency::DEFAULT_KEEP`].
     pub fn new(key: impl Into<String>) -> Self {
-        Self { key: key.into(), keep: Self::DEFAULT_KEEP }
+        Self { key: key.into(), keep: Self::DEFAULT_KEEP, is_keep_set: false }
     }
 
     /// Sets how long the key is remembered after its task finishes. It must not be zero; the default is 24 hours.
-    pub fn keep(mut self, keep: Duration) -> Self {
-        self.keep = keep;
-        self
+    pub fn keep(self, keep: Duration) -> Self {
+        Self { keep, is_keep_set: true, ..self }
+    }
+
+    /// Sets that time, unless the key has its own.
+    #[doc(hidden)]
+    pub fn or_keep(self, keep: Duration) -> Self {
+        if self.is_keep_set || self.keep != Self::DEFAULT_KEEP { self } else { self.keep(keep) }
     }
 }
 

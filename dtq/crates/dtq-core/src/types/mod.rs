@@ -46,7 +46,7 @@ pub use backoff::Backoff;
 pub use event::*;
 pub use fields::{Buildable, Fields, buildable};
 pub use id::{ParseTaskIdError, TaskId};
-pub use keys::{Idempotency, MAX_KEY_LEN, Unique, UniqueMode};
+pub use keys::{Idempotency, MAX_KEY_LEN, PayloadHashes, Unique, UniqueMode};
 pub use lease::{Delivery, Lease};
 pub use limits::*;
 #[cfg(feature = "subscribers")]
@@ -55,7 +55,7 @@ pub use metadata::Metadata;
 pub use metrics::*;
 pub use name::{NameError, Priority, PriorityError, QueueName, check_task_name};
 pub use on_failure::FailureHandler;
-pub use options::{Delay, NewTask, OnDeadLetter, OwnOptions};
+pub use options::{Delay, NewTask, OnDeadLetter, OwnOptions, default_order};
 pub use outbox::*;
 pub use period::*;
 pub use policy::{Policy, UNLIMITED_ATTEMPTS, attempt_limit};

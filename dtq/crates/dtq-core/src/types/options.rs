@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::buildable;
+use super::keys::PayloadHashes;
 use super::keys::{Idempotency, Unique, UniqueMode};
 use super::metadata::Metadata;
 use super::name::{Priority, QueueName};
@@ -48,7 +49,8 @@ impl Delay {
 pub enum OnDeadLetter {
     /// The next task of the group starts.
     Release,
-    /// No later task of the group starts until the dead letter is requeued, discarded or purged. It does not expire.
+    /// No later task of the group starts until the dead letter is requeued, replaced, discarded or purged. It does not
+    /// expire. A task whose time to live ends becomes such a dead letter too.
     #[default]
     Hold,
 }
@@ -99,13 +101,23 @@ buildable!(
         pub own_options: Option<OwnOptions>,
         /// The idempotency key.
         pub idempotency: Option<Idempotency>,
+        /// True if the call takes the idempotency key from a task that has ended without success.
+        pub replaces_failed: bool,
+        /// The hashes by which a call with a key is compared; `None` for the plain hash of its payload.
+        #[doc(hidden)]
+        pub hashes: Option<PayloadHashes>,
+        /// The name of the API key that has submitted the task, if that may see only its own tasks.
+        #[doc(hidden)]
+        pub submitter: Option<String>,
         /// The unique key.
         pub unique: Option<Unique>,
         /// The group, if the task has one. Groups are served round-robin.
         pub group: Option<String>,
-        /// Set if the task starts only after all earlier ordered tasks with its name and group have finished. Until
+        /// Set if the task starts only after all earlier tasks with its order and group have finished. Until
         /// then, its status is [`Waiting`](super::Status::Waiting).
         pub ordered: Option<OnDeadLetter>,
+        /// The name of that order, which the functions of a queue can share. Without one, it is the name of the task.
+        pub order: Option<String>,
         /// True if its name has a concurrency limit or a rate, which no worker may have declared yet.
         #[doc(hidden)]
         pub is_limited: bool,
@@ -118,6 +130,9 @@ buildable!(
         /// period.
         #[doc(hidden)]
         pub schedule: Option<String>,
+        /// Set for a detached task that never runs: it is stored as a dead letter with this error message.
+        #[doc(hidden)]
+        pub refusal: Option<String>,
         /// How long the call has waited in an outbox. That counts towards its time to live.
         pub(crate) age: Duration,
         /// The metadata. The client adds inherited pairs and those of its hook.
@@ -137,13 +152,18 @@ impl NewTask {
             policy: Policy::DEFAULT,
             own_options: None,
             idempotency: None,
+            replaces_failed: false,
+            hashes: None,
+            submitter: None,
             unique: None,
             group: None,
             ordered: None,
+            order: None,
             is_limited: false,
             on_failure: None,
             step: None,
             schedule: None,
+            refusal: None,
             age: Duration::ZERO,
             metadata: Metadata::new(),
         }
@@ -182,6 +202,12 @@ impl NewTask {
         self.idempotency.is_some() || self.unique.is_some()
     }
 
+    /// Returns the name of the task's order, if it is ordered.
+    #[doc(hidden)]
+    pub fn order_name(&self) -> Option<&str> {
+        self.ordered.map(|_| self.order.as_deref().unwrap_or(&self.task))
+    }
+
     /// Returns the unique key, if calls with it are [merged](UniqueMode::merges_calls).
     #[doc(hidden)]
     pub fn merge_key(&self) -> Option<&str> {
@@ -204,4 +230,10 @@ impl NewTask {
             (delay, _) => delay,
         }
     }
+}
+
+/// Returns the name of the order of a task that names none: its group template without the braces.
+#[doc(hidden)]
+pub fn default_order(group_template: &str) -> String {
+    group_template.replace(['{', '}'], "")
 }

@@ -42,6 +42,10 @@ buildable!(
         #[serde(rename = "retention_ms", with = "as_millis")]
         #[cfg_attr(feature = "web", schema(value_type = u64))]
         pub retention: Duration,
+        /// True if the retention was set explicitly, so that the record is never pruned.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        #[doc(hidden)]
+        pub keeps_record: bool,
         /// The time to live: the task expires when it has not started this long after it was enqueued.
         #[serde(rename = "ttl_ms", with = "as_optional_millis", default)]
         #[cfg_attr(feature = "web", schema(value_type = Option<u64>))]
@@ -65,12 +69,13 @@ impl Policy {
         max_crashes: 5,
         timeout: None,
         retention: Duration::from_secs(3600),
+        keeps_record: false,
         ttl: None,
         dead_letter: true,
         workflow: false,
     };
 
-    /// How long dead letters are kept: 30 days.
+    /// How long dead letters are kept, unless their retention is longer: 30 days.
     pub const DEAD_LETTER_RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
 
     /// Returns true if no retry may follow this attempt. The first attempt is 1.

@@ -298,6 +298,10 @@ buildable!(
         pub group: Option<String>,
         /// True if it was enqueued as a member of an ordered group.
         pub is_ordered: bool,
+        /// The name of that order, which the functions of a queue can share.
+        pub order: Option<String>,
+        /// The name of the API key with the `submit` role that has enqueued it, URL-encoded.
+        pub submitter: Option<String>,
         /// The latest progress that the task reported.
         pub progress: Option<Progress>,
         /// The latest lines of the task's log, oldest first.
@@ -345,6 +349,8 @@ impl fmt::Debug for Record {
             .field("unique_key", &self.unique_key)
             .field("group", &self.group)
             .field("is_ordered", &self.is_ordered)
+            .field("order", &self.order)
+            .field("submitter", &self.submitter)
             .field("progress", &self.progress)
             .field("log", &self.log)
             .field("checkpoint", &self.checkpoint.as_ref().map(redacted_text))

@@ -148,9 +148,6 @@ pub fn replace(json: &[u8], mut replacement: impl FnMut(&str) -> String) -> Cow<
 }
 
 /// Replaces each secret with the JSON string `"[redacted]"`.
-///
-/// Payloads with the same task key are compared in this form, because a secret is encrypted with a new nonce each time,
-/// and a store has no keys.
 pub fn redact(json: &[u8]) -> Cow<'_, [u8]> {
     replace(json, |_| format!("\"{REDACTED}\""))
 }

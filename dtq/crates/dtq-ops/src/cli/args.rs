@@ -202,9 +202,14 @@ pub(super) struct KeyArgs {
     #[arg(long)]
     pub(super) role: String,
 
-    /// Restrict a submit key to this task name; can be repeated [default: all tasks]
+    /// A task that a submit key may enqueue; can be repeated
     #[arg(long = "task", value_name = "NAME")]
     pub(super) tasks: Vec<String>,
+
+    /// Let a submit key enqueue every task, including those of later versions
+    #[arg(long, conflicts_with = "tasks")]
+    #[cfg_attr(not(feature = "web"), allow(dead_code, reason = "only the HTTP API has keys"))]
+    pub(super) all_tasks: bool,
 
     /// Restrict a submit key to tasks in this group; a final * matches any text; can be repeated [default: all groups]
     #[arg(long = "group", value_name = "GROUP")]

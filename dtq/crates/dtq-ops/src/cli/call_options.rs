@@ -32,6 +32,7 @@ fn flag(option: &'static NamedOption) -> Arg {
         ValueKind::Duration => flag.value_name("DURATION"),
         ValueKind::Time => flag.value_name("TIME"),
         ValueKind::Boolean => flag.value_name("BOOL").value_parser(clap::value_parser!(bool)),
+        ValueKind::Flag => flag.action(ArgAction::SetTrue),
         ValueKind::Key => flag.value_name("KEY"),
         ValueKind::Mode => flag.value_name("MODE"),
         ValueKind::Pairs => flag
@@ -47,6 +48,7 @@ fn value(&NamedOption { name, kind, .. }: &NamedOption, matches: &ArgMatches) ->
         ValueKind::Priority => Value::from(*matches.get_one::<u8>(name)?),
         ValueKind::Count => Value::from(*matches.get_one::<u32>(name)?),
         ValueKind::Boolean => Value::from(*matches.get_one::<bool>(name)?),
+        ValueKind::Flag => matches.get_flag(name).then_some(Value::Bool(true))?,
         ValueKind::Pairs => matches.get_many::<(String, String)>(name)?.cloned().collect(),
         ValueKind::Attempts
         | ValueKind::Queue

@@ -104,7 +104,8 @@ pub(super) fn create_key(args: &KeyArgs) -> CliResult {
             args.name
         )));
     }
-    let access = Access::parse(&args.name, &args.role, &args.tasks, &args.groups).map_err(CliError::usage)?;
+    let tasks = if args.all_tasks { &[Access::ALL_TASKS.to_owned()][..] } else { &args.tasks };
+    let access = Access::parse(&args.name, &args.role, tasks, &args.groups).map_err(CliError::usage)?;
     let (key, secret) = Key::create(access);
     Output::standard().line(&secret)?;
     note(&format!(

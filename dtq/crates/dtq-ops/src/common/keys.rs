@@ -7,32 +7,40 @@ use dtq_runtime::client::validation::RESERVED_KEY_PREFIX;
 /// The start of an idempotency key that is made from a token.
 pub(crate) const TOKEN_PREFIX: &str = "http-token:";
 
-/// The prefix of one submitter's idempotency keys and unique keys.
+/// The idempotency keys and unique keys that one submitter has for itself.
 ///
 /// Keys of different namespaces never collide, so a submitter cannot find, replace or suppress another caller's task.
-/// The client refuses all other keys with such a prefix, so a task with one was enqueued by that submitter.
+/// The client refuses all other keys with such a prefix. An idempotency key that the task's attribute builds is in no
+/// namespace, because it must hold for all callers.
 #[cfg(feature = "web")]
-pub(crate) struct Namespace(String);
+pub(crate) struct Namespace {
+    /// The submitter's name. It is encoded and has no colon, so one prefix is never the start of another.
+    name: String,
+}
 
 #[cfg(feature = "web")]
 impl Namespace {
     pub(crate) fn of(submitter: &str) -> Self {
-        // The encoded name has no colon, so one namespace is never the start of another.
-        let name: String = form_urlencoded::byte_serialize(submitter.as_bytes()).collect();
-        Self(format!("{RESERVED_KEY_PREFIX}{name}:"))
+        Self { name: form_urlencoded::byte_serialize(submitter.as_bytes()).collect() }
     }
 
     /// Returns true if this submitter has enqueued the task.
     pub(crate) fn contains(&self, task: &Record) -> bool {
-        task.idempotency_key.as_ref().is_some_and(|key| key.starts_with(&self.0))
+        task.submitter.as_ref() == Some(&self.name)
     }
 
-    pub(crate) fn add_to_keys(&self, task: &mut NewTask) {
-        if let Some(idempotency) = &mut task.idempotency {
-            idempotency.key.insert_str(0, &self.0);
+    pub(crate) fn key(&self, key: &str) -> String {
+        format!("{RESERVED_KEY_PREFIX}{}:{key}", self.name)
+    }
+
+    /// Makes a task the submitter's own, with its keys. `shares_key` excepts the idempotency key.
+    pub(crate) fn claim(&self, task: &mut NewTask, shares_key: bool) {
+        task.submitter = Some(self.name.clone());
+        if let Some(idempotency) = task.idempotency.as_mut().filter(|_| !shares_key) {
+            idempotency.key = self.key(&idempotency.key);
         }
         if let Some(unique) = &mut task.unique {
-            unique.key.insert_str(0, &self.0);
+            unique.key = self.key(&unique.key);
         }
     }
 }

@@ -21,15 +21,16 @@ pub(crate) fn parse_value(text: &str, example: &str) -> Result<Box<RawValue>, St
 }
 
 /// Sends a signal, unless the task is known not to be a workflow, or to wait for another type.
-/// `registry` has the tasks of this program.
+/// `registry` has the tasks of this program, and `key` is the signal's idempotency key.
 pub(crate) async fn send(
     client: &Client,
     registry: Option<&Registry>,
     task: &Record,
     name: &str,
     value: Option<&RawValue>,
+    key: Option<&str>,
 ) -> Result<(), SignalError> {
-    let definition = Definition::find(client, registry, &task.task).await?;
+    let definition = Definition::find_with_signals(client, registry, &task.task).await?;
     if definition.is_workflow() == Some(false) {
         return Err(SignalError::not_a_workflow(task.id.clone()));
     }
@@ -50,5 +51,17 @@ pub(crate) async fn send(
             return Err(SignalError::invalid(name.to_owned(), detail));
         }
     }
-    client.signal(&task.id, Signal::dynamic(name), value).await
+    let mut call = client.signal(&task.id, Signal::dynamic(name), value);
+    if definition.may_have_secrets(name) && value.is_some_and(|value| value.get() != "null") {
+        if definition.would_expose_secrets(client) {
+            let detail = "its value may have a secret, and the workers encrypt theirs: set DTQ_ENCRYPTION_KEYS for \
+                          this program too, or list a signal without secrets in the workflow's `signals` option";
+            return Err(SignalError::invalid(name.to_owned(), detail.to_owned()));
+        }
+        call = call.sealed();
+    }
+    match key {
+        Some(key) => call.idempotency_key(key).await,
+        None => call.await,
+    }
 }

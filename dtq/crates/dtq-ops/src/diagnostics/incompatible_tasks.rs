@@ -252,8 +252,8 @@ impl Checker<'_> {
         }
         let change = self.client.with_secrets(|| signature.changed_key(task, self.deployed(task)))?;
         let reason = format!(
-            "its {} would change, so an equal call could run beside it; keep the template, make a new argument an \
-             `Option`, or let these tasks finish first",
+            "its {} would change, so an equal call could run beside it; keep the template, give a new argument a \
+             default, or let these tasks finish first",
             change.kind
         );
         Some(if change.is_certain {

@@ -31,15 +31,16 @@ pub enum Role {
     /// contain arguments.
     Read,
     /// Enqueue tasks. See and signal only the tasks that a visitor with the same name has enqueued in this role. Their
-    /// idempotency keys and unique keys are separate from those of all other callers.
+    /// unique keys, and the idempotency keys that they choose, are separate from those of all other callers.
     ///
     /// A submitter sees the errors that its own tasks return, but not the reason for a cancellation, the message of a
     /// panic, or the name of a worker. It sees the history of its own workflows, but not their error messages, the
     /// results and errors of steps, or the values of signals.
     ///
-    /// Its keys, including those that a task builds from its arguments, are stored as `dtq-submitter:NAME:KEY`. No
-    /// other key may start with `dtq-submitter:`. The tasks that its tasks enqueue, including workflow steps, use
-    /// ordinary keys that all callers share.
+    /// Those keys are stored as `dtq-submitter:NAME:KEY`. No other key may start with `dtq-submitter:`. An idempotency
+    /// key that the task's attribute builds is shared by all callers, and replaces one that a submitter sends. If
+    /// another caller's task has it, the submitter gets a 409 without an id. The tasks that its tasks enqueue,
+    /// including workflow steps, use ordinary keys too.
     Submit,
     /// See and do everything.
     Operate,
@@ -80,6 +81,9 @@ pub struct Access {
 }
 
 impl Access {
+    /// The only task name of a key that permits all tasks.
+    pub(crate) const ALL_TASKS: &str = "*";
+
     /// Creates the access of a visitor. `name` is the actor in the audit log. Submitters with the same name see each
     /// other's tasks, so use a stable name that identifies one caller.
     pub fn new(name: &str, role: Role) -> Self {
@@ -109,12 +113,19 @@ impl Access {
         Self { role: Role::Submit, groups: Some(groups.into_iter().map(Into::into).collect()), ..self }
     }
 
-    /// Parses the access of a key. An empty list of task names or groups permits all of them.
+    /// Parses the access of a key. A submitter must name its tasks. An empty list of groups permits all of them.
     pub(crate) fn parse(name: &str, role: &str, tasks: &[String], groups: &[String]) -> Result<Self, String> {
         let role = role.parse()?;
         if role != Role::Submit && !(tasks.is_empty() && groups.is_empty()) {
             return Err("only a submit key can be restricted to task names or groups".into());
         }
+        if role == Role::Submit && tasks.is_empty() {
+            return Err(format!(
+                "the submit key {name:?} names no tasks: give `serve key` the options `--task NAME` or `--all-tasks`, \
+                 or write the role of an existing key as `submit=NAME+NAME` or `submit=*`"
+            ));
+        }
+        let tasks = if tasks == [Self::ALL_TASKS] { &[] } else { tasks };
         tasks.iter().try_for_each(|task| check_task_name(task)).map_err(|error| error.to_string())?;
         if groups.iter().any(|group| !(1..=MAX_KEY_LEN).contains(&group.len())) {
             return Err(format!("a group must be 1 to {MAX_KEY_LEN} bytes long"));
@@ -197,14 +208,15 @@ pub(super) fn hash(secret: &str) -> String {
     Sha256::digest(secret.as_bytes()).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Formats the key as in the settings: `NAME:ROLE:HASH`. A restricted key has a role such as
-/// `submit=TASK+TASK@GROUP+GROUP`, in which either list may be missing. Groups are percent-encoded.
+/// Formats the key as in the settings: `NAME:ROLE:HASH`. A submitter has a role such as
+/// `submit=TASK+TASK@GROUP+GROUP`, in which `*` stands for all tasks and the groups may be missing.
+/// Groups are percent-encoded.
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Access { name, role, tasks, groups } = &self.access;
         write!(f, "{name}:{}", role.as_str())?;
-        if self.access.is_restricted() {
-            write!(f, "={}", tasks.as_deref().unwrap_or_default().join("+"))?;
+        if *role == Role::Submit {
+            write!(f, "={}", tasks.as_ref().map_or(Access::ALL_TASKS.to_owned(), |tasks| tasks.join("+")))?;
         }
         if let Some(groups) = groups {
             write!(f, "@{}", groups.iter().map(|group| encode_group(group)).collect::<Vec<_>>().join("+"))?;
@@ -388,7 +400,7 @@ mod tests {
             assert_eq!(confined.to_string().parse(), Ok(confined));
         }
         for (wrong, words) in [
-            (format!("ann:submit=@:{}", "0".repeat(64)).as_str(), "a group must be"),
+            (format!("ann:submit=*@:{}", "0".repeat(64)).as_str(), "a group must be"),
             (&format!("ann:read=@7:{}", "0".repeat(64)), "only a submit key"),
             ("", "NAME:ROLE:HASH"),
             ("ann:read", "NAME:ROLE:HASH"),

@@ -253,9 +253,8 @@ impl From<EnqueueError> for HttpError {
         let detail = error.to_string();
         match error {
             EnqueueError::Store { cause, .. } => cause.into(),
-            EnqueueError::InProgress { id, .. } | EnqueueError::BeingCancelled { id, .. } => {
-                Self::conflict(detail).with(|problem| problem.id = Some(id))
-            }
+            EnqueueError::OtherCaller { .. } => Self::conflict(detail),
+            EnqueueError::BeingCancelled { id, .. } => Self::conflict(detail).with(|problem| problem.id = Some(id)),
             EnqueueError::QueueFull { queue, depth, limit, .. } => {
                 let detail =
                     format!("the queue {queue} has reached its depth limit: try again later, or raise the limit");
@@ -303,6 +302,10 @@ impl From<SubmitError> for HttpError {
                 let detail = format!("{field}: this value was already used with a different payload; use a new one");
                 Self::invalid(detail).at(field).with(|problem| problem.id = Some(earlier))
             }
+            SubmitError::InProgress(id) => {
+                let detail = format!("the idempotency key is in use by task {id}, which has not finished");
+                Self::conflict(detail).with(|problem| problem.id = Some(id))
+            }
             SubmitError::Enqueue(error) => error.into(),
         }
     }
@@ -321,7 +324,7 @@ impl From<SignalError> for HttpError {
                 problem.retry_after_ms = Some(RETRY_AFTER * 1000);
                 problem.limit = Some(MAX_UNREAD_SIGNALS);
             }),
-            SignalError::Invalid { .. } => Self::invalid(detail),
+            SignalError::Invalid { .. } | SignalError::OtherValue { .. } => Self::invalid(detail),
             SignalError::Store(error) => error.into(),
             _ => Self::unavailable(detail),
         }

@@ -1,11 +1,12 @@
 //! Enqueues tasks for remote callers, who may repeat a request and may not trust each other.
 //!
 //! A task without an idempotency key gets one from the token of its request, so a repeated request creates no second
-//! task. Every submitted task therefore has an idempotency key, and the [`Namespace`] of that key identifies its
-//! submitter.
+//! task.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
+use dtq_core::store::StoreError;
 use dtq_core::types::{Idempotency, NewTask, TaskId, WorkerInfo};
 use dtq_runtime::admin::enqueue_by_name::unknown_task_hint;
 use dtq_runtime::client::{Client, EnqueueError, Handle};
@@ -13,6 +14,7 @@ use dtq_runtime::registry::definition::Definition;
 use serde_json::Value;
 
 use crate::common::keys::{Namespace, TOKEN_PREFIX};
+use crate::common::overview::read_each;
 use crate::views::EnqueuedView;
 
 /// How long a token is remembered after the end of its task.
@@ -24,6 +26,8 @@ pub(crate) struct Submission {
     /// True if the idempotency key is made from the token.
     uses_token: bool,
     has_definition: bool,
+    /// For a submitter's task with the key of its attribute: that key, or one that it has sent, in the [`Namespace`].
+    pub(crate) namespaced_key: Option<String>,
 }
 
 /// Why one of the submitted tasks was not enqueued.
@@ -33,6 +37,8 @@ pub(crate) enum SubmitError {
         field: &'static str,
         earlier: TaskId,
     },
+    /// This unfinished task has the idempotency key.
+    InProgress(TaskId),
     Enqueue(EnqueueError),
 }
 
@@ -53,27 +59,54 @@ impl Submission {
             task = task.idempotent(Idempotency::new(format!("{TOKEN_PREFIX}{token}")).keep(TOKEN_RETENTION));
         }
         client.limits().check(&task)?;
+        let shared_key = task.idempotency.as_ref().filter(|_| definition.has_idempotency_key());
+        let namespaced_key = namespace.zip(shared_key).map(|(namespace, shared)| namespace.key(&shared.key));
         if let Some(namespace) = namespace {
-            namespace.add_to_keys(&mut task);
+            namespace.claim(&mut task, namespaced_key.is_some());
         }
-        Ok(Self { task, uses_token, has_definition: !definition.is_unknown })
+        Ok(Self { task, uses_token, has_definition: !definition.is_unknown, namespaced_key })
     }
 
-    fn outcome(&self, reply: StoreReply, workers: &[WorkerInfo]) -> Result<EnqueuedView, SubmitError> {
+    /// Returns the task to enqueue. Up to the formats of 6c1a6c4b, stores have a submitter's task under its namespaced
+    /// key, and a repeated call must still find it.
+    async fn to_task(&self, client: &Client) -> Result<NewTask, StoreError> {
+        let mut task = self.task.clone();
+        if let Some((own, namespaced)) = task.idempotency.as_mut().zip(self.namespaced_key.as_ref())
+            && client.store().find_by_key(&task.queue, namespaced).await?.idempotent.contains_key(&task.task)
+        {
+            own.key.clone_from(namespaced);
+        }
+        Ok(task)
+    }
+
+    /// `created` are the tasks that the same request has stored.
+    fn outcome(
+        &self,
+        reply: StoreReply,
+        created: &HashSet<TaskId>,
+        workers: &[WorkerInfo],
+    ) -> Result<EnqueuedView, SubmitError> {
         let reused = |earlier| {
             let field = if self.uses_token { "token" } else { "idempotency_key" };
             Err(SubmitError::KeyReused { field, earlier })
         };
         let task = &self.task.task;
         let mut view = match reply {
+            Ok(handle) if handle.was_in_progress() && !self.uses_token && !created.contains(handle.id()) => {
+                return Err(SubmitError::InProgress(handle.id().clone()));
+            }
             Ok(handle) => EnqueuedView::new(task, &handle),
-            Err(EnqueueError::InProgress { id, .. }) if self.uses_token => EnqueuedView::existing(task, id),
+            Err(EnqueueError::BeingCancelled { id, .. }) if self.uses_token && self.task.unique.is_none() => {
+                EnqueuedView::existing(task, id)
+            }
             Err(EnqueueError::OtherArguments { id, .. }) => return reused(id),
             Err(EnqueueError::NotSucceeded { id, other_arguments: true, .. }) => return reused(id),
             // A repeated request gets the same task, however it has ended.
             Err(EnqueueError::NotSucceeded { id, status, .. }) => {
                 let mut view = EnqueuedView::existing(task, id);
-                view.warnings.push(format!("The task has ended as {status}. To run it again, requeue it."));
+                view.warnings.push(format!(
+                    "The task has ended as {status}. To run this call in its place, set `replace_failed`."
+                ));
                 view
             }
             Err(error) => return Err(SubmitError::Enqueue(error)),
@@ -107,7 +140,14 @@ pub(crate) async fn submit(
         workers = client.workers_if_available().await.map_err(before_enqueue)?;
     }
 
-    let tasks = submissions.iter().map(|submission| submission.task.clone()).collect();
+    let tasks = read_each(submissions, |submission| submission.to_task(client)).await;
+    let tasks = tasks.into_iter().collect::<Result<_, _>>().map_err(before_enqueue)?;
     let replies = client.enqueue_checked(tasks).await.map_err(in_enqueue)?;
-    Ok(submissions.iter().zip(replies).map(|(submission, reply)| submission.outcome(reply, &workers)).collect())
+    let created =
+        replies.iter().flatten().filter(|handle| !handle.is_duplicate()).map(|new| new.id().clone()).collect();
+    Ok(submissions
+        .iter()
+        .zip(replies)
+        .map(|(submission, reply)| submission.outcome(reply, &created, &workers))
+        .collect())
 }

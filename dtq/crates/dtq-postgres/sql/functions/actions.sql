@@ -9,8 +9,15 @@ CREATE TYPE action AS (
     name text, statuses status[], includes_discarded boolean, mode text, reason text,
     payload_hash bigint, has_secrets boolean,
     force boolean, dry_run boolean, priority int, delay_ms bigint, due_at_ms bigint, max_attempts bigint,
-    max_crashes bigint, ttl_ms bigint, retention_ms bigint, dead_letter boolean
+    max_crashes bigint, ttl_ms bigint, retention_ms bigint, dead_letter boolean, signal text
 );
+
+-- Only a worker knows the names of the unread signals.
+CREATE FUNCTION has_signals_to_drop(_workflow bigint, _name text) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN (has_unreadable_signals OR _name IS NOT NULL AND signals > handled_signals) IS TRUE
+    FROM workflow_of(_workflow);
+END $$;
 
 CREATE FUNCTION outcome(_name text, _other text DEFAULT NULL) RETURNS jsonb STABLE
 RETURN jsonb_build_object('outcome', _name, 'other', _other);
@@ -95,7 +102,7 @@ BEGIN
         -- The next claim records the expiry.
         WHEN _action.name IN ('run_now', 'change') AND has_expired(apply_options(_task, _action)) THEN
             outcome('expired')
-        WHEN _action.name = 'drop_signals' AND (workflow_of(_task.id)).has_unreadable_signals IS NOT TRUE THEN
+        WHEN _action.name = 'drop_signals' AND NOT has_signals_to_drop(_task.id, _action.signal) THEN
             outcome('no_unreadable_signals')
         WHEN _action.name IN ('cancel', 'purge_backlog') AND _action.force IS NOT TRUE THEN protection_of(_task)
         WHEN _action.name = 'change' THEN refusal_of_change(_task, _action)
@@ -106,7 +113,7 @@ END $$;
 CREATE FUNCTION discard_dead_letters(_ids bigint[]) RETURNS void LANGUAGE plpgsql STRICT AS $$
 BEGIN
     WITH discarded AS (
-        UPDATE tasks SET discarded_at = clock(), delete_at = dead_letter_place(delete_at) WHERE id = ANY (_ids)
+        UPDATE tasks SET discarded_at = clock(), delete_at = dead_letter_expiry(tasks) WHERE id = ANY (_ids)
         RETURNING queue, public_id
     )
     INSERT INTO changes (queue, at, was, subjects, attempts)
@@ -128,7 +135,8 @@ DECLARE
     _has_key_or_order boolean := has_key_or_order(_task.idempotency_key, _task.unique_key, _task.ordering);
 BEGIN
     IF _has_key_or_order THEN
-        PERFORM take_keys(ARRAY[_task.id]), join_order(ARRAY[_task.id]);
+        PERFORM take_keys(ARRAY[_task.id]), CASE WHEN _task.ordering <> 'merge' THEN pin_first(_task) END,
+                join_order(ARRAY[_task.id]);
     END IF;
     IF _task.ordering = 'merge' THEN
         PERFORM keep_latest_call(_task.queue, _task.unique_key, _task.name, clock());
@@ -157,6 +165,7 @@ BEGIN
     _task.crashes := 0;
     _task.finished_at := NULL;
     _task.delete_at := NULL;
+    _task.dead_place := NULL;
     _task.discarded_at := NULL;
     _task.settled_lease := NULL;
     _task.cancel_reason := NULL;
@@ -242,7 +251,9 @@ BEGIN
                 _changed := _changed || after_change(_task, _action);
             WHEN 'drop_signals' THEN
                 -- `wake` takes the lock that an append needs.
-                PERFORM wake(ARRAY[_task.id]), append_entries(ARRAY[_task.id], ARRAY['"drop_signals"']);
+                PERFORM wake(ARRAY[_task.id]), append_entries(ARRAY[_task.id], ARRAY[
+                    CASE WHEN _action.signal IS NULL THEN '"drop_signals"'
+                         ELSE unescaped(json_build_object('drop_signals_named', _action.signal)) END]);
             WHEN 'requeue' THEN
                 _changed := _changed || as_requeued(_task, _action, _payload);
                 IF _action.mode = 'cancel' THEN

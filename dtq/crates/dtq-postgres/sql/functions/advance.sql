@@ -115,7 +115,9 @@ END $$;
 CREATE FUNCTION create_detached(_queue queues, _call call, _step new_step, _payload bytea) RETURNS step_end
 LANGUAGE plpgsql AS $$
 DECLARE
-    _outcome json := coalesce(task_of_key(_queue, _call, _payload), insert_task(_queue, _call, _payload));
+    _outcome json := CASE WHEN _call.refusal IS NOT NULL
+                          THEN keep_as_dead_letter(_queue, _call, _payload, _call.refusal)
+                          ELSE coalesce(task_of_key(_queue, _call, _payload), insert_task(_queue, _call, _payload)) END;
 BEGIN
     IF _outcome ->> 'conflict' IS NOT NULL THEN
         PERFORM keep_refused(_queue, _call, _payload, _outcome ->> 'owner');
@@ -247,7 +249,7 @@ BEGIN
     END IF;
     UPDATE workflows
     SET writes = writes + 1, handled_signals = (_request -> 'handled_signals')::bigint,
-        is_closed = _request ? 'closes_after',
+        is_closed = _request ? 'closes_after', awaited_signals = _request -> 'awaited_signals',
         has_unreadable_signals = (_request -> 'has_unreadable_signals')::boolean,
         has_committed = (has_committed OR _request @> '{"milestone": "committed"}')
                         AND NOT _request ? 'replacement_times'

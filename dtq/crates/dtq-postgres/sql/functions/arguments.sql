@@ -1,7 +1,8 @@
 -- Checks arguments that were written in SQL, and derives what a Rust caller would derive from them.
 
 -- An `ArgumentDefinition` with its value in a call. `type` is the Rust type without its path and an outer `Option`.
-CREATE TYPE argument AS (name text, type text, is_nullable boolean, value jsonb);
+CREATE TYPE argument AS (name text, type text, is_nullable boolean, value jsonb, is_default boolean,
+                         is_compared boolean);
 
 CREATE FUNCTION is_integer_type(_type text) RETURNS boolean IMMUTABLE RETURN _type ~ '^[iu](8|16|32|64|128|size)$';
 
@@ -56,7 +57,7 @@ BEGIN
         EXIT WHEN _problem IS NOT NULL;
         _declared := _definition -> 'argument_types' -> _index;
         _argument := ROW(_declared #>> '{names,0}', regexp_replace(_declared ->> 'type', '[[:alnum:]_]*::| ', '', 'g'),
-                         false, NULL);
+                         false, NULL, false, _declared -> 'is_compared' IS DISTINCT FROM 'false');
         IF _argument.type LIKE 'Option<%>' THEN
             _argument.is_nullable := true;
             _argument.type := left(substr(_argument.type, length('Option<') + 1), -1);
@@ -76,6 +77,8 @@ BEGIN
             WHEN _definition -> 'secret_arguments' ? _argument.name THEN
                 'is a secret, which SQL cannot encrypt; pass an id instead, or enqueue from Rust'
             ELSE 'must be ' || expected_value(_argument.type, _argument.value) END;
+        _argument.value := coalesce(_argument.value, _declared -> 'default');
+        _argument.is_default := (_argument.value = _declared -> 'default') IS TRUE;
         _arguments := _arguments || _argument;
     END LOOP;
     IF _problem IS NOT NULL THEN
@@ -150,12 +153,51 @@ BEGIN
     RETURN _high << 32 | _low;
 END $$;
 
+-- Gives a call its hashes, like `Comparison::hashes` in comparison.rs.
+CREATE FUNCTION add_hashes(INOUT _call call, _given jsonb, _arguments argument[]) LANGUAGE plpgsql AS $$
+DECLARE
+    _argument @schema@.argument;
+    _stored pg_catalog.jsonb := _given;
+    _complete pg_catalog.jsonb := _given;
+    _ignored pg_catalog.text[] := '{}';
+BEGIN
+    FOREACH _argument IN ARRAY _arguments LOOP
+        IF _argument.is_default THEN
+            _stored := _stored - _argument.name;
+            _complete := _complete || jsonb_build_object(_argument.name, _argument.value);
+        END IF;
+        IF NOT _argument.is_compared THEN
+            _ignored := _ignored || _argument.name;
+        END IF;
+    END LOOP;
+    _call.payload_hash := payload_hash(_stored - _ignored);
+    IF _stored - _ignored <> _complete THEN
+        _call.other_hashes := ARRAY[payload_hash(_stored), payload_hash(_complete)];
+    END IF;
+END $$;
+
+-- Removes the arguments that have their defaults, so that a version without them can run the task.
+CREATE FUNCTION without_defaults(INOUT _given jsonb, _definition jsonb) LANGUAGE plpgsql IMMUTABLE AS $$
+DECLARE
+    _declared pg_catalog.jsonb;
+BEGIN
+    FOR _index IN 0..coalesce(jsonb_array_length(_definition -> 'argument_types'), 0) - 1 LOOP
+        _declared := _definition -> 'argument_types' -> _index;
+        IF _given -> (_declared #>> '{names,0}') = _declared -> 'default' THEN
+            _given := _given - (_declared #>> '{names,0}');
+        END IF;
+    END LOOP;
+END $$;
+
 -- Like `key_of_arguments` in keys.rs. Returns NULL if only Rust can build the key.
 CREATE FUNCTION key_of_arguments(_arguments argument[]) RETURNS text LANGUAGE plpgsql STABLE AS $$
 DECLARE
-    _text pg_catalog.text := canonical_text(coalesce(jsonb_object_agg(name, value), '{}')) FROM unnest(_arguments);
+    _text pg_catalog.text := canonical_text(coalesce(jsonb_object_agg(name, value), '{}'))
+                             FROM unnest(_arguments) WHERE NOT is_default;
 BEGIN
-    IF EXISTS (SELECT FROM unnest(_arguments) WHERE NOT is_plain_type(type) OR value IS NULL AND NOT is_nullable) THEN
+    IF EXISTS (SELECT FROM unnest(_arguments)
+               WHERE NOT is_default AND (NOT is_plain_type(type) OR value IS NULL AND NOT is_nullable))
+    THEN
         RETURN NULL;
     ELSIF octet_length(_text) > max_key_len() THEN
         RETURN 'sha256:' || translate(encode(sha256(convert_to(_text, 'UTF8')), 'base64'), '+/=', '-_');

@@ -21,7 +21,12 @@ CREATE FUNCTION delete_records(_queue int, _ids bigint[]) RETURNS void LANGUAGE 
 BEGIN
     PERFORM leave_order(_ids), delete_details(_ids);
     -- The only counts that change are the dead letters and the prunable bytes. There is no event.
-    WITH deleted AS (DELETE FROM tasks WHERE id = ANY (_ids) RETURNING public_id, status, discarded_at, prunable_bytes)
+    WITH deleted AS (DELETE FROM tasks WHERE id = ANY (_ids)
+                     RETURNING public_id, status, discarded_at, prunable_bytes, dead_place, idempotency_key, name),
+    freed AS (
+        DELETE FROM keys USING deleted
+        WHERE dead_place IS NOT NULL AND (keys.queue, key, keys.name) = (_queue, idempotency_key, deleted.name)
+          AND kind = 'idempotency' AND owner = public_id)
     INSERT INTO changes (queue, at, was, prunable_bytes, subjects, attempts)
     SELECT _queue, clock(), 'dead_lettered', -sum(prunable_bytes),
            coalesce(array_agg(public_id) FILTER (WHERE status = 'dead_lettered' AND discarded_at IS NULL), '{}'), '{}'

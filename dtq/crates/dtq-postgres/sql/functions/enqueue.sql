@@ -19,7 +19,8 @@ CREATE TYPE call AS (
     payload_hash bigint, has_secrets boolean, schedule text, is_step boolean,
     -- Only in a transaction. `waited_ms` is how long it has been ready.
     public_id text, position bigint, committed_at timestamptz, waited_ms bigint,
-    is_repeated boolean  -- an earlier call of the request has one of its keys
+    is_repeated boolean,  -- an earlier call of the request has one of its keys
+    other_hashes bigint[], replaces_failed boolean, submitter text, order_name text, keeps_record boolean, refusal text
 );
 
 CREATE FUNCTION is_new_task(_outcome json) RETURNS boolean IMMUTABLE RETURN json_typeof(_outcome) = 'string';
@@ -40,7 +41,7 @@ BEGIN
     RETURN ARRAY(
         SELECT index FROM (
             SELECT *, row_number() OVER (PARTITION BY name, merges, key ORDER BY index) AS place FROM (
-                SELECT ordinality AS index, name, ordering = 'merge' AS merges,
+                SELECT ordinality AS index, coalesce(order_name, name) AS name, ordering = 'merge' AS merges,
                        order_key(ordering, unique_key, coalesce(group_name, '')) COLLATE "C" AS key
                 FROM unnest(_calls) WITH ORDINALITY WHERE ordering IS NOT NULL) AS ordered) AS own
         WHERE NOT (merges AND due_time(_calls[index], _now) > _now)
@@ -52,7 +53,8 @@ END $$;
 -- The columns of a new task that are not simply those of its call.
 CREATE TYPE placement AS (
     id bigint, new_public_id text, enqueued_at timestamptz, waiting_since timestamptz, status status, level int,
-    new_position bigint, due_at timestamptz, expires_at timestamptz, timer_at timestamptz, due_is_absolute boolean
+    new_position bigint, due_at timestamptz, expires_at timestamptz, timer_at timestamptz, due_is_absolute boolean,
+    order_position bigint
 );
 
 -- Inserts tasks whose keys are free, and returns their ids. A task waits if its order already has one (order.sql), and
@@ -97,6 +99,7 @@ BEGIN
         IF _call.ordering IS NOT NULL THEN
             _followers := coalesce(_followers, following_calls(_queue.id, _calls, _now));
             _with_order := _with_order || _new.id;
+            _new.order_position := _number;
         END IF;
         IF _must_wait OR cardinality(_ids) = ANY (_followers) THEN
             _new.due_at := 'infinity';
@@ -137,13 +140,16 @@ BEGIN
         group_name, has_group, has_secrets, is_step,
         name, priority, metadata, on_failure, payload, payload_hash,
         max_attempts, max_crashes, timeout_ms, retention_ms, ttl_ms, dead_letter, workflow,
-        idempotency_key, key_retention_ms, unique_key, unique_period_ms, ordering, schedule)
+        idempotency_key, key_retention_ms, unique_key, unique_period_ms, ordering, schedule,
+        order_position, order_name, submitter, keeps_record)
     SELECT _queue.id, id, new_public_id, coalesce(enqueued_at, _now), coalesce(waiting_since, _now),
            status, level, new_position, due_at, expires_at, timer_at, due_is_absolute IS TRUE,
            coalesce(group_name, ''), (group_name <> '') IS TRUE, has_secrets IS TRUE, is_step IS TRUE,
            name, priority, metadata, on_failure, _payloads[ordinality], payload_hash,
            max_attempts, max_crashes, timeout_ms, retention_ms, ttl_ms, dead_letter, workflow,
-           idempotency_key, key_retention_ms, unique_key, unique_period_ms, ordering, schedule
+           idempotency_key, key_retention_ms, unique_key, unique_period_ms, ordering, schedule,
+           order_position, CASE WHEN ordering <> 'merge' THEN coalesce(order_name, name) END, submitter,
+           keeps_record IS TRUE
     FROM unnest(_calls, _placements) WITH ORDINALITY;
     INSERT INTO changes (queue, at, event, became, subjects, attempts)
     SELECT _queue.id, _now, 'queued', status, ids, array_fill(1::bigint, ARRAY[cardinality(ids)])
@@ -163,19 +169,50 @@ BEGIN
     RETURN _ids;
 END $$;
 
+-- Discards the dead letter of a task whose idempotency key the task `_heir` has taken, unless it may owe a cleanup.
+CREATE FUNCTION retire(_old tasks, _heir bigint) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    IF NOT is_dead_letter(_old) OR may_owe_cleanups(_old, last_failure(_old.failures) ->> 'kind') THEN
+        RETURN;
+    END IF;
+    UPDATE tasks SET order_position = _old.order_position
+    WHERE id = _heir AND _old.ordering = 'hold' AND (order_name, group_name) = (_old.order_name, _old.group_name);
+    UPDATE order_members SET position = _old.order_position WHERE FOUND AND task = _heir;
+    PERFORM discard_dead_letters(ARRAY[_old.id]);
+END $$;
+
 -- Inserts one task, and returns its outcome.
-CREATE FUNCTION insert_task(_queue queues, _call call, _payload bytea) RETURNS json
-RETURN to_json((insert_tasks(_queue, ARRAY[_call], ARRAY[_payload]))[1]);
+CREATE FUNCTION insert_task(_queue queues, _call call, _payload bytea) RETURNS json LANGUAGE plpgsql AS $$
+DECLARE
+    _replaced text := CASE WHEN _call.replaces_failed
+                           THEN owner_of(_queue.id, '{idempotency}', _call.idempotency_key, _call.name) END;
+    _id text := (insert_tasks(_queue, ARRAY[_call], ARRAY[_payload]))[1];
+BEGIN
+    IF _replaced IS NOT NULL THEN
+        PERFORM retire(lock_task(id_of(_replaced)), id_of(_id));
+    END IF;
+    RETURN to_json(_id);
+END $$;
 
--- Returns the `KeyConflict` between a call and the task that has its idempotency key, or NULL if there is none.
-CREATE FUNCTION conflict_of_repeat(_call call, _status status, _payload_hash bigint) RETURNS text STABLE
-RETURN CASE WHEN _call.ordering = 'merge' THEN NULL
-            WHEN _status > 'running' AND _status <> 'succeeded' THEN _status::text
-            WHEN _payload_hash <> _call.payload_hash THEN 'other_arguments' END;
+CREATE FUNCTION has_other_arguments(_call call, _payload_hash bigint) RETURNS boolean IMMUTABLE
+RETURN (_payload_hash <> _call.payload_hash) IS TRUE AND (_payload_hash = ANY (_call.other_hashes)) IS NOT TRUE;
 
--- Keeps a call as a dead letter, because its caller is gone and the task `_owner` has its key. See `KeyConflict`.
--- Returns its outcome.
-CREATE FUNCTION keep_refused(_queue queues, _call call, _payload bytea, _owner text) RETURNS json LANGUAGE plpgsql AS $$
+-- Returns the `KeyConflict` between a call and the task that has its idempotency key, `replaces` if the call takes the
+-- key, or else NULL.
+CREATE FUNCTION conflict_of_repeat(_call call, _owner bigint) RETURNS text LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN CASE WHEN submitter IS DISTINCT FROM _call.submitter AND _call.submitter IS NOT NULL THEN 'other_caller'
+                WHEN status > 'succeeded' AND _call.replaces_failed THEN 'replaces'
+                WHEN _call.ordering = 'merge' THEN NULL
+                WHEN status > 'succeeded' THEN status::text
+                WHEN has_other_arguments(_call, payload_hash) THEN 'other_arguments'
+                WHEN cancel_reason IS NOT NULL AND is_being_cancelled(id) THEN 'being_cancelled' END
+    FROM tasks WHERE id = _owner;
+END $$;
+
+-- Stores a call as a dead letter with this error message, and returns its outcome.
+CREATE FUNCTION keep_as_dead_letter(_queue queues, _call call, _payload bytea, _message text) RETURNS json
+LANGUAGE plpgsql AS $$
 DECLARE
     _outcome json := insert_task(_queue, jsonb_populate_record(_call, '{
         "idempotency_key": null, "key_retention_ms": null, "unique_key": null, "unique_period_ms": null,
@@ -183,11 +220,14 @@ DECLARE
     }'), _payload);
     _task tasks := lock_task(id_of(_outcome #>> '{}'));
 BEGIN
-    PERFORM save(ARRAY[as_failed(_task, failure_of(_task, 'permanent', format(
-        'its key belongs to task %s, which has other arguments or has not succeeded; requeue it to run it anyway',
-        _owner)))]);
+    PERFORM save(ARRAY[as_failed(_task, failure_of(_task, 'permanent', _message))]);
     RETURN _outcome;
 END $$;
+
+-- Keeps a call as a dead letter, because its caller is gone and the task `_owner` has its key. See `KeyConflict`.
+CREATE FUNCTION keep_refused(_queue queues, _call call, _payload bytea, _owner text) RETURNS json
+RETURN keep_as_dead_letter(_queue, _call, _payload, format(
+    'its key belongs to task %s, which has other arguments or has not succeeded; requeue it to run it anyway', _owner));
 
 -- Returns the outcome of a call if another task has one of its keys, and otherwise NULL.
 --
@@ -197,12 +237,15 @@ CREATE FUNCTION task_of_key(_queue queues, _call call, _payload bytea) RETURNS j
 DECLARE
     _at timestamptz := time_of(_call.committed_at);
     _owner text := owner_of(_queue.id, '{idempotency}', _call.idempotency_key, _call.name, _now => _at);
-    _is_repeat boolean := _owner IS NOT NULL;  -- the owner has the same idempotency key, and not only the unique key
+    _conflict text := CASE WHEN _owner IS NOT NULL THEN conflict_of_repeat(_call, id_of(_owner)) END;
+    -- The owner has the same idempotency key, and not only the unique key.
+    _is_repeat boolean := _owner IS NOT NULL AND _conflict IS DISTINCT FROM 'replaces';
     _task record;
     _is_cancelled boolean;
     _may_take_over boolean;
 BEGIN
     IF NOT _is_repeat THEN
+        _conflict := NULL;
         IF _call.ordering = 'merge' THEN
             RETURN merge_call(_queue, _call, _payload);
         END IF;
@@ -224,7 +267,7 @@ BEGIN
         -- A call with a delay is `delayed` first, and `as_promoted` lets it wait.
         RETURN to_json((insert_tasks(_queue, ARRAY[_call], ARRAY[_payload],
                                      _must_wait => due_time(_call, clock()) <= clock()))[1]);
-    ELSIF _task.is_step AND _task.status <= 'running' AND _call.is_step IS NOT TRUE THEN
+    ELSIF _task.is_step AND _task.status <= 'running' AND _call.is_step IS NOT TRUE AND _conflict IS NULL THEN
         -- From now on, this caller relies on the task too, so its failure may have to become a dead letter.
         UPDATE parents SET is_only_for_steps = false WHERE task = _task.id AND kind <> 'undoable';
         IF FOUND AND _call.dead_letter THEN
@@ -232,10 +275,9 @@ BEGIN
         END IF;
     END IF;
     RETURN json_build_object(
-        'owner', _owner, 'other_arguments', (_task.payload_hash <> _call.payload_hash) IS TRUE,
-        'in_progress', _is_cancelled OR (_is_repeat AND _task.status <= 'running'),
-        'conflict', CASE WHEN _is_repeat THEN conflict_of_repeat(_call, _task.status, _task.payload_hash)
-                         WHEN _is_cancelled THEN 'being_cancelled' END);
+        'owner', _owner, 'other_arguments', has_other_arguments(_call, _task.payload_hash),
+        'in_progress', _is_repeat AND _task.status <= 'running',
+        'conflict', CASE WHEN _is_repeat THEN _conflict WHEN _is_cancelled THEN 'being_cancelled' END);
 END $$;
 
 -- Returns the positions of the calls that may meet another task with their key.
@@ -331,6 +373,38 @@ BEGIN
     RETURN insert_calls(_queue, _calls, _payloads, _one_by_one, _depth);
 END $$;
 
+-- Like `enqueue_calls`, and keeps the reply for a copy of the request (senders.rs in dtq-core). Fails if it was applied
+-- before. The receipt's expiry moves in steps of ten minutes, so that most updates leave the indexes alone.
+CREATE FUNCTION enqueue_once(_queue queues, _request jsonb, _payloads bytea[]) RETURNS json LANGUAGE plpgsql AS $$
+DECLARE
+    _reply json := enqueue_calls(_queue, _request, _payloads);
+    _id int := _queue.id;
+    _now timestamptz := clock();
+    _expires_at timestamptz := date_bin('10 min', _now, 'epoch') + '20 min';
+BEGIN
+    IF _id IS NULL THEN
+        _id := own_queue();
+    END IF;
+    INSERT INTO receipts AS old (queue, token, at, expires_at, call, reply)
+    VALUES (_id, 'sender ' || (_request ->> 'sender'), _now, _expires_at, (_request -> 'number')::bigint, _reply)
+    ON CONFLICT (queue, token) DO UPDATE
+    SET expires_at = excluded.expires_at, call = excluded.call, reply = excluded.reply
+    WHERE old.call < excluded.call;
+    IF NOT FOUND THEN
+        RAISE 'a copy of this enqueue has overtaken it' USING ERRCODE = 'duplicate_object';
+    END IF;
+    RETURN _reply;
+END $$;
+
+-- Only a copy pays for the subtransaction.
+CREATE FUNCTION enqueue_copy(_queue queues, _request jsonb, _payloads bytea[]) RETURNS json LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN enqueue_once(_queue, _request, _payloads);
+EXCEPTION WHEN duplicate_object THEN
+    RETURN reply FROM receipts
+    WHERE queue = (SELECT id FROM queues WHERE name = _queue.name) AND token = 'sender ' || (_request ->> 'sender');
+END $$;
+
 -- Enqueues the `on_failure` task of a task that has failed or expired, like `FailureHandler::task_for`. The payload is
 -- joined as text, because the arguments must stay exactly as they were encoded.
 CREATE FUNCTION enqueue_failure_handler(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
@@ -343,7 +417,7 @@ DECLARE
 BEGIN
     IF _task.status = 'expired' THEN
         _kind := 'expired';
-        _message := concat('its time to live ended', '; last error: ' || _message);
+        _message := expiry_message(_task);
     END IF;
     _call.metadata := _task.metadata;
     _opening := format('{%s:{"id":"%s","error":{"kind":"%s","message":%s},"args":',

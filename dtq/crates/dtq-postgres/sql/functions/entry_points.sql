@@ -46,7 +46,8 @@ DECLARE
 BEGIN
 FOR _operation IN SELECT * FROM (VALUES
     ('enqueue', $$ CASE WHEN enqueue_needs_lock(_queue, _request) THEN ARRAY[_name] END $$, $$
-        body := enqueue_calls(_queue, _request, _attachments);
+        body := CASE WHEN _request ? 'is_copy' THEN enqueue_copy(_queue, _request, _attachments)
+                     ELSE enqueue_once(_queue, _request, _attachments) END;
         _unused := clean_up_after_enqueue(_queue, _opened._cleaned_at, _events_to_keep) $$),
     ('settle', $$ CASE WHEN _request -> 'locks' = 'true' THEN ARRAY[_name] END $$, $$
         body := settle(_queue, _request, _attachments) $$),

@@ -1,4 +1,4 @@
--- The history of a workflow, its signals, and how it is suspended and woken. The caller holds the lock of its queue.
+-- The history of a workflow, and how it is suspended and woken. The caller holds the lock of its queue.
 -- If the workflow may be running, it also locks the row in `workflows` before it appends, because of `advance`.
 
 -- All fields are NULL for a task without a history.
@@ -162,52 +162,3 @@ BEGIN
     END IF;
     RETURN _task.status;
 END $$;
-
--- See `ErrorKind::ends_saga`.
-CREATE FUNCTION accepts_signals(_task tasks) RETURNS boolean STABLE
-RETURN _task.status <= 'running' AND (workflow_of(_task.id)).is_closed IS NOT TRUE
-    OR is_dead_letter(_task)
-       AND (_task.failures[cardinality(_task.failures)] ->> 'kind' IN ('cleanup', 'undone')) IS NOT TRUE;
-
--- See `MAX_UNREAD_SIGNALS`. `_pending` counts the signals that are still in `requests`. The name is parsed without the
--- value, which `jsonb` may be unable to hold.
-CREATE FUNCTION has_too_many_signals(_workflow bigint, _entry bytea, _pending bigint) RETURNS boolean STABLE
-RETURN (SELECT CASE (coalesce(signals - handled_signals, 0) + _pending) / max_unread_signals()
-                   WHEN 0 THEN false
-                   WHEN 1 THEN strpos(concat(', ', waits_for, ','), concat(', signal ',
-                       (split_part(convert_from(_entry, 'UTF8'), ',"value":', 1) || '}}')::jsonb #>> '{signal,name}',
-                       ',')) = 0
-                   ELSE true END
-        FROM workflow_of(_workflow));
-
-CREATE FUNCTION append_signal(_task tasks, _entry bytea) RETURNS void LANGUAGE plpgsql AS $$
-BEGIN
-    INSERT INTO workflows AS old (task, queue, signals) VALUES (_task.id, _task.queue, 1)
-    ON CONFLICT (task) DO UPDATE SET signals = old.signals + 1;
-    PERFORM append_entries(ARRAY[_task.id], ARRAY[convert_from(_entry, 'UTF8')]), wake(ARRAY[_task.id]);
-END $$;
-
--- Returns a `SignalOutcome`. A receipt recognizes a repeated call.
-CREATE FUNCTION send_signal(_queue queues, _request jsonb, _entry bytea) RETURNS jsonb LANGUAGE plpgsql AS $$
-DECLARE
-    _token text := concat_ws(' ', 'signal', _request ->> 'workflow', _request ->> 'id');
-    _task tasks := lock_record(resolve_id(_request ->> 'workflow'));
-BEGIN
-    -- `advance` may be closing the workflow.
-    PERFORM FROM workflows WHERE task = _task.id FOR NO KEY UPDATE;
-    IF receipt_age(_queue.id, _token) IS NOT NULL THEN
-        RETURN '"stored"';
-    ELSIF (_task.queue = _queue.id) IS NOT TRUE THEN
-        RETURN '"not_found"';
-    ELSIF NOT accepts_signals(_task) THEN
-        RETURN jsonb_build_object('finished', _task.status);
-    ELSIF has_too_many_signals(_task.id, _entry, _pending => 0) THEN
-        RETURN '"too_many"';
-    END IF;
-    PERFORM append_signal(_task, _entry), add_receipt(_queue.id, _token, released_receipt_retention());
-    RETURN '"stored"';
-END $$;
-
-CREATE FUNCTION with_unreadable_signals(_queue int, _limit bigint) RETURNS json STABLE
-RETURN to_json(ARRAY(SELECT public_id FROM workflows, task_with_id(task) AS own
-                     WHERE workflows.queue = _queue AND has_unreadable_signals AND status <= 'running' LIMIT _limit));

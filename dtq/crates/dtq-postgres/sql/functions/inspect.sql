@@ -7,6 +7,7 @@ RETURN json_build_object(
     'max_crashes', _task.max_crashes, 'timeout_ms', _task.timeout_ms, 'retention_ms', _task.retention_ms,
     'ttl_ms', _task.ttl_ms, 'dead_letter', _task.dead_letter, 'workflow', _task.workflow,
     'group', nullif(_task.group_name, ''), 'idempotency_key', _task.idempotency_key, 'unique_key', _task.unique_key,
+    'order', _task.order_name, 'submitter', _task.submitter, 'keeps_record', _task.keeps_record,
     'ordering', _task.ordering, 'metadata', _task.metadata, 'worker', _task.worker,
     -- The column has the fields of a `call`. The reply needs the name as `task`, and a `max_attempts` even if it is
     -- null.
@@ -93,7 +94,8 @@ END $$;
 -- Returns the columns by which the tasks with a status are listed.
 CREATE FUNCTION listing_order(_status status) RETURNS text[] IMMUTABLE
 RETURN CASE WHEN _status < 'queued' THEN '{timer_at,id}' WHEN _status = 'queued' THEN '{level,position}'
-            WHEN _status = 'running' THEN '{enqueued_at,id}' ELSE '{delete_at,id}'::text[] END;
+            WHEN _status = 'running' THEN '{enqueued_at,id}' WHEN _status = 'dead_lettered' THEN '{dead_place,id}'
+            ELSE '{delete_at,id}'::text[] END;
 
 CREATE FUNCTION has_tasks_with(_queue queues, _status status) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
 BEGIN
@@ -109,7 +111,7 @@ END $$;
 
 -- Returns the ids and the positions of a page. The order and its direction vary, so the statement is put together here.
 -- Its parameters: $1 the queue, $2 the status, $3 now, $4 the cursor, $5 the limit, $6 `min_time`, $7 the tasks of the
--- group or the name, $8 the least `delete_at` of a dead letter that does not expire.
+-- group or the name.
 CREATE FUNCTION page_of(_queue queues, _request jsonb, _after tasks, _now timestamptz)
 RETURNS TABLE (_id bigint, _position text) LANGUAGE plpgsql STABLE SET timezone = 'UTC' AS $$
 DECLARE
@@ -122,15 +124,15 @@ DECLARE
             'NOT has_group AND position IS NOT NULL AND level <= level_of(0)',
             'NOT has_group AND position IS NOT NULL AND level > level_of(0)', 'has_group AND position IS NOT NULL']
         WHEN _status = 'running' THEN ARRAY[$c$status_name(status) = 'running' AND lease_until >= $6$c$]
-        WHEN _status = 'dead_lettered' THEN ARRAY(
-            SELECT concat_ws(' AND ', $c$status = 'dead_lettered' AND discarded_at IS NULL$c$, lifetime, CASE
-                WHEN (_request -> 'only_unfinished_sagas')::boolean
-                THEN $c$failures[cardinality(failures)] ->> 'kind' = 'cleanup'$c$ END)
-            FROM unnest(ARRAY['delete_at > $3 AND delete_at < $8', 'delete_at >= $8']) AS lifetime)
+        -- `nullif` keeps the planner from using the index on `delete_at`.
+        WHEN _status = 'dead_lettered' THEN ARRAY[concat_ws(' AND ',
+            $c$status = 'dead_lettered' AND dead_place IS NOT NULL AND discarded_at IS NULL$c$,
+            $c$nullif(delete_at, '-infinity') > $3$c$,
+            CASE WHEN (_request -> 'only_unfinished_sagas')::boolean
+                 THEN $c$failures[cardinality(failures)] ->> 'kind' = 'cleanup'$c$ END)]
         ELSE ARRAY['status = $2 AND delete_at > $3'] END;
     -- What each part has added to the first column.
-    _offsets text[] := ARRAY[NULL, CASE _status WHEN 'dead_lettered' THEN 'lasting_offset()'
-                                                WHEN 'queued' THEN 'level_of(0)' END];
+    _offsets text[] := ARRAY[NULL, CASE _status WHEN 'queued' THEN 'level_of(0)' END];
     _direction text := CASE WHEN _is_reversed THEN 'DESC' END;
     _range text := CASE WHEN _request ? 'after' THEN
         format('AND (%I, %I) %s (($4).%1$I %%s, ($4).%2$I)',
@@ -153,8 +155,7 @@ BEGIN
                                   format(_range, '+ ' || _offsets[ordinality]), _direction), ' UNION ALL ')
          FROM unnest(_parts) WITH ORDINALITY AS part),
         _direction)
-    USING _queue.id, _status, _now, _after, (_request -> 'limit')::int, _queue.min_time, _few,
-          timestamptz 'epoch' + lasting_offset();
+    USING _queue.id, _status, _now, _after, (_request -> 'limit')::int, _queue.min_time, _few;
 END $$;
 
 -- Returns a page of tasks, each with its position, which `after` accepts. Returns NULL if `after` is invalid.
@@ -254,8 +255,8 @@ BEGIN
         ), overridden AS (
             SELECT * FROM group_overrides WHERE queue = _queue.id
         ), holds AS (
-            SELECT member.*, public_id, finished_at FROM order_members AS member, LATERAL (
-                SELECT * FROM tasks WHERE id = member.task LIMIT 1) AS dead_letter
+            SELECT member.*, public_id, finished_at, dead_letter.name AS task_name
+            FROM order_members AS member, LATERAL (SELECT * FROM tasks WHERE id = member.task LIMIT 1) AS dead_letter
             WHERE member.queue = _queue.id AND held_until IS NOT NULL
         )
         SELECT json_build_object(
@@ -273,7 +274,7 @@ BEGIN
             'held_group_count', (SELECT count(*) FROM holds),
             'held_groups', ARRAY(
                 SELECT json_build_object(
-                    'dead_letter', public_id, 'task', name, 'group', key, 'since', to_millis(finished_at),
+                    'dead_letter', public_id, 'task', task_name, 'group', key, 'since', to_millis(finished_at),
                     'waiting', (SELECT count(*) - 1 FROM members_of(queue, key, name, _merges => false)))
                 FROM (SELECT * FROM holds ORDER BY held_until, task LIMIT max_listed_groups()) AS oldest))
         WHERE _queue.id IS NOT NULL);

@@ -41,7 +41,7 @@ BEGIN
 END $$;
 
 -- Gives a call that has its keys the options that belong to them, like `key_fields` in enqueue.rs.
-CREATE FUNCTION add_key_options(INOUT _call call, _definition jsonb, _arguments jsonb) LANGUAGE plpgsql AS $$
+CREATE FUNCTION add_key_options(INOUT _call call, _definition jsonb) LANGUAGE plpgsql AS $$
 DECLARE
     _mode pg_catalog.jsonb := CASE WHEN _call.unique_key IS NOT NULL THEN _definition -> 'unique_mode' END;
 BEGIN
@@ -55,9 +55,9 @@ BEGIN
         _call.key_retention_ms := _definition -> 'idempotency_keep_ms';
         _call.retention_ms := greatest(_call.retention_ms, _call.key_retention_ms);
     END IF;
-    IF has_key_or_order(_call.idempotency_key, _call.unique_key, _call.ordering) THEN
-        _call.payload_hash := payload_hash(_arguments);
-        _call.has_secrets := false;
+    IF _call.ordering <> 'merge' THEN
+        -- See `default_order`.
+        _call.order_name := coalesce(_definition ->> 'order', translate(_definition ->> 'group', '{}', ''));
     END IF;
 END $$;
 
@@ -85,6 +85,7 @@ RETURN CASE
          AND (_call.priority <> (_definition -> 'priority')::int OR _call.ordering = 'merge'
               OR coalesce(_call.delay_ms, _call.due_at_ms) IS NOT NULL) THEN
         'its groups are ordered, so leave out priority, delay, due_at and unique_key'
+    WHEN _call.replaces_failed AND _call.idempotency_key IS NULL THEN 'replace_failed needs an idempotency key'
     WHEN _call.workflow AND _call.group_name IS NOT NULL THEN
         'group_name does not apply to a workflow; give its steps a group instead'
     WHEN _call.due_at_ms IS NOT NULL AND _call.delay_ms IS NOT NULL THEN 'pass either delay or due_at'
@@ -110,7 +111,11 @@ BEGIN
     _call.idempotency_key := key_of_call('idempotency_key', _options.idempotency_key,
                                          _definition ->> 'idempotency_key', _arguments);
     _call.unique_key := key_of_call('unique_key', _options.unique_key, _definition ->> 'unique', _arguments);
-    _call := add_key_options(_call, _definition, _given);
+    _call := add_key_options(_call, _definition);
+    IF has_key_or_order(_call.idempotency_key, _call.unique_key, _call.ordering) THEN
+        _call := add_hashes(_call, _given, _arguments);
+        _call.has_secrets := false;
+    END IF;
     PERFORM reject(format('task "%s": ', _call.name) || call_error(_call, _definition));
 END $$;
 
@@ -140,7 +145,7 @@ END $$;
 CREATE FUNCTION enqueue(
     task text, arguments anycompatible DEFAULT '{}'::jsonb, priority int DEFAULT NULL, delay interval DEFAULT NULL,
     due_at timestamptz DEFAULT NULL, group_name text DEFAULT NULL, idempotency_key text DEFAULT NULL,
-    unique_key text DEFAULT NULL, metadata jsonb DEFAULT NULL
+    unique_key text DEFAULT NULL, metadata jsonb DEFAULT NULL, replace_failed boolean DEFAULT false
 ) RETURNS text LANGUAGE plpgsql SECURITY DEFINER SET synchronous_commit = on
 @settings@
 AS $$
@@ -160,11 +165,21 @@ BEGIN
     _call.group_name := group_name;
     _call.idempotency_key := idempotency_key;
     _call.unique_key := unique_key;
+    _call.replaces_failed := replace_failed;
     _call := call_for_any_version(_call, _definition, _arguments);
 
     _outcome := submit_calls(_queue, jsonb_build_array(
-        jsonb_strip_nulls(to_jsonb(_call)) || jsonb_build_object('payload', _arguments::text)));
-    IF _outcome ? 'full' THEN
+        jsonb_strip_nulls(to_jsonb(_call))
+        || jsonb_build_object('payload', without_defaults(_arguments, _definition)::text)));
+    IF _outcome ? 'conflict' THEN
+        RAISE unique_violation USING MESSAGE = format(
+            'task "%s": its idempotency key belongs to task %s, which %s', task, _outcome ->> 'owner',
+            CASE _outcome ->> 'conflict'
+                WHEN 'other_arguments' THEN 'has other arguments; give a different call a different key'
+                WHEN 'being_cancelled' THEN 'is being cancelled; when it has ended, pass replace_failed => true'
+                ELSE format('has ended as %s; to run this call in its place, pass replace_failed => true',
+                            _outcome ->> 'conflict') END);
+    ELSIF _outcome ? 'full' THEN
         RAISE configuration_limit_exceeded USING MESSAGE = format(
             'queue "%s" is full: its depth limit is %s; try again later, or raise the limit',
             _queue.name, _queue.max_depth);
@@ -247,10 +262,19 @@ BEGIN
     END LOOP;
 END $$;
 
+-- Returns true if a signal may have a secret that the workers would encrypt, like `Definition::may_have_secrets`.
+CREATE FUNCTION may_have_secrets(_task text, _id text, _signal text) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN own -> 'encrypts_secrets' = 'true' AND own -> 'signals' -> _signal IS DISTINCT FROM 'false'
+    FROM definitions, CAST(definition AS jsonb) AS own
+    WHERE name = coalesce(_task, (SELECT name FROM tasks WHERE public_id = resolve_id(_id)),
+                          (SELECT body ->> 'name' FROM requests WHERE task = _id AND kind = 'enqueue'));
+END $$;
+
 -- The limits are those of signals.rs.
 CREATE FUNCTION signal(
     name text, value anycompatible DEFAULT 'null'::jsonb,
-    id text DEFAULT NULL, task text DEFAULT NULL, key text DEFAULT NULL
+    id text DEFAULT NULL, task text DEFAULT NULL, key text DEFAULT NULL, idempotency_key text DEFAULT NULL
 ) RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET synchronous_commit = on
 @settings@
 AS $$
@@ -263,12 +287,23 @@ BEGIN
     PERFORM reject(_prefix || CASE
         WHEN octet_length(name) BETWEEN 1 AND 256 THEN json_error(_value, 64 << 10)
         ELSE 'its name must be 1 to 256 bytes long' END);
+    IF _value <> 'null' AND may_have_secrets(task, id, name) THEN
+        PERFORM reject(_prefix || 'its value may have a secret, which SQL cannot encrypt; send it from Rust, or if it '
+                       'has none, add it to the `signals` option of the workflow');
+    END IF;
     FOR _request IN SELECT * FROM requests_for('signal', id, task, key, _group => NULL) LOOP
+        _request.body := jsonb_build_object('key', CASE WHEN idempotency_key IS NOT NULL THEN jsonb_build_object(
+            'text', format('%s:%s:%s', octet_length(name), checked_key('name', name),
+                           checked_key('idempotency_key', idempotency_key)),
+            'hashes', jsonb_build_array(payload_hash(_value)::text)) END);
         _request.payload := convert_to(format('{"signal":{"name":%s,"value":%s}}', to_json(name), _value), 'UTF8');
         _refusal := submit_action(begin_request(_request.queue), _request) -> 'signal';
-        EXIT WHEN _refusal = '"too_many"' OR _refusal IS NULL;
+        EXIT WHEN _refusal IN ('"too_many"', '"stored"', '"other_value"') OR _refusal IS NULL;
     END LOOP;
-    IF _refusal IS NOT NULL THEN
+    IF _refusal = '"other_value"' THEN
+        RAISE unique_violation
+        USING MESSAGE = _prefix || 'its idempotency key belongs to a signal with another value';
+    ELSIF _refusal <> '"stored"' THEN
         RAISE object_not_in_prerequisite_state
         USING MESSAGE = format('%sthe task %L ', _prefix, coalesce(id, key)) || CASE _refusal
             WHEN '"not_found"' THEN 'never existed, or its retention period has ended'

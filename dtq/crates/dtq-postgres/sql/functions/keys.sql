@@ -48,23 +48,24 @@ BEGIN
     WHERE queue = _queue AND key = _key AND name = _name AND kind = 'latest_call';
 END $$;
 
--- Starts the retention of the idempotency keys of finished tasks, and releases their unique keys.
+-- Starts the retention of the idempotency keys of finished tasks, and releases their unique keys. A dead letter
+-- owns its idempotency key until its record is deleted.
 CREATE FUNCTION release_keys(_tasks tasks[]) RETURNS void LANGUAGE plpgsql STRICT AS $$
 DECLARE
     _task tasks;
-    _record_ends_at timestamptz;  -- if a dead letter expired as usual
     _heir tasks;
 BEGIN
     FOREACH _task IN ARRAY _tasks LOOP
-        _record_ends_at := CASE _task.status WHEN 'dead_lettered' THEN dead_letter_place(_task.delete_at)
-                                             ELSE _task.delete_at END;
         IF _task.idempotency_key IS NOT NULL THEN
-            UPDATE keys SET expires_at = least(_task.finished_at + millis(_task.key_retention_ms), _record_ends_at)
+            UPDATE keys
+            SET expires_at = least(_task.delete_at, CASE WHEN _task.status <> 'dead_lettered'
+                                                         THEN _task.finished_at + millis(_task.key_retention_ms) END)
             WHERE queue = _task.queue AND key = _task.idempotency_key
               AND kind = 'idempotency' AND owner = _task.public_id;
         END IF;
         IF _task.ordering = 'merge' THEN
-            PERFORM keep_latest_call(_task.queue, _task.unique_key, _task.name, _record_ends_at);
+            PERFORM keep_latest_call(_task.queue, _task.unique_key, _task.name,
+                                     coalesce(nullif(_task.delete_at, 'infinity'), dead_letter_expiry(_task)));
         ELSIF _task.unique_key IS NOT NULL AND (_task.unique_period_ms IS NULL OR _task.status <> 'succeeded') THEN
             DELETE FROM keys
             WHERE queue = _task.queue AND key = _task.unique_key AND kind <> 'idempotency' AND owner = _task.public_id;

@@ -3,6 +3,9 @@
 --
 -- `tasks.ordering` is `release` or `hold` in an ordered group: with `hold`, no task starts after a dead letter. It is
 -- `merge` for the tasks with a unique key that merges calls.
+--
+-- A requeued task returns to its position. If a later task is already at the front, that one is *pinned* there until it
+-- ends.
 
 CREATE FUNCTION order_key(_ordering text, _unique_key text, _group text) RETURNS text IMMUTABLE
 RETURN CASE _ordering WHEN 'merge' THEN _unique_key ELSE _group END;
@@ -46,13 +49,22 @@ BEGIN
             ORDER BY id DESC LIMIT 1) IS NOT TRUE;
 END $$;
 
--- Appends tasks in this order. A requeued dead letter that has held its group stays at the front.
+-- Adds new or requeued tasks to their orders.
 CREATE FUNCTION join_order(_ids bigint[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     INSERT INTO order_members (task, position, queue, merges, key, name)
-    SELECT id, nextval('numbers'), queue, ordering = 'merge', order_key(ordering, unique_key, group_name), name
+    SELECT id, coalesce(order_position, nextval('numbers')), queue, ordering = 'merge',
+           order_key(ordering, unique_key, group_name), coalesce(order_name, name)
     FROM unnest(_ids) AS own, task_with_id(own) WHERE ordering IS NOT NULL
     ON CONFLICT (task) DO UPDATE SET held_until = NULL;
+END $$;
+
+-- Pins the first task of the group to which a task is about to return, unless that is a dead letter.
+CREATE FUNCTION pin_first(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    UPDATE order_members SET position = 0
+    WHERE task = (SELECT first_in_order(_task.queue, _task.group_name, _task.order_name, _merges => false))
+      AND held_until IS NULL;
 END $$;
 
 -- Returns true if a task waits only for earlier ones. One whose time to live has ended is left to the next claim, so
@@ -63,6 +75,18 @@ RETURN _task.status = 'waiting' AND NOT _task.workflow_started AND NOT has_expir
 -- Makes a follower ready if no earlier task is left. Returns any other task unchanged.
 CREATE FUNCTION as_ready_if_first(_task tasks) RETURNS tasks
 RETURN CASE WHEN is_follower(_task) AND is_first(_task) THEN as_ready(_task) ELSE _task END;
+
+-- Lets a dead letter hold its group. If it was pinned, an earlier task is first now.
+CREATE FUNCTION hold_order(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    _first tasks;
+BEGIN
+    UPDATE order_members
+    SET held_until = date_bin('1 ms', _task.dead_place, 'epoch'), position = coalesce(_task.order_position, position)
+    WHERE task = _task.id;
+    _first := lock_task(first_in_order(_task.queue, _task.group_name, _task.order_name, _merges => false));
+    PERFORM save(ARRAY[as_ready(_first)]) WHERE is_follower(_first);
+END $$;
 
 -- Removes tasks of one queue from their orders, and makes the tasks ready that are now first. `is_first` has nothing
 -- to add for them, because a task with an order has no unique key, or one that merges calls.

@@ -11,10 +11,12 @@ BEGIN
     RETURN to_millis(_now) - to_millis(at) FROM receipts WHERE queue = _queue AND token = _token AND expires_at > _now;
 END $$;
 
-CREATE FUNCTION add_receipt(_queue int, _token text, _retention interval) RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION add_receipt(_queue int, _token text, _retention interval, _hash bigint DEFAULT NULL) RETURNS void
+LANGUAGE plpgsql AS $$
 BEGIN
-    INSERT INTO receipts (queue, token, at, expires_at) VALUES (_queue, _token, clock(), clock() + _retention)
-    ON CONFLICT (queue, token) DO UPDATE SET at = excluded.at, expires_at = excluded.expires_at;
+    INSERT INTO receipts (queue, token, at, expires_at, hash)
+    VALUES (_queue, _token, clock(), clock() + _retention, _hash)
+    ON CONFLICT (queue, token) DO UPDATE SET at = excluded.at, expires_at = excluded.expires_at, hash = excluded.hash;
 END $$;
 
 -- Returns an `Outcome` of outbox.rs for each row.

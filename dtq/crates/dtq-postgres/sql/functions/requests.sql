@@ -143,7 +143,7 @@ BEGIN
             FROM requests WHERE number = wanted LIMIT 1) AS found
         WINDOW alike AS (PARTITION BY CASE WHEN coalesce(idempotency_key, unique_key) IS NULL THEN number END,
                                       idempotency_key, unique_key,
-                                      body - '{payload_hash,metadata}'::text[],
+                                      body - '{payload_hash,other_hashes,metadata}'::text[],
                                       CASE WHEN idempotency_key IS NOT NULL THEN body -> 'payload_hash' END,
                                       -- These keys can expire between two commits.
                                       CASE WHEN body ?| '{unique_period_ms,idempotency_key}' THEN position END
@@ -198,7 +198,6 @@ DECLARE
     _is_for_group boolean := _request.task IS NULL AND _request.group_name IS NOT NULL;
     _ids bigint[] := CASE WHEN _is_for_group THEN group_targets(_queue, _request)
                           ELSE named_targets(_queue, _request) END;
-    _task tasks;
     _outcomes jsonb[];
     _applied bigint;
     _refused text[];
@@ -206,9 +205,6 @@ BEGIN
     IF _request.kind = 'signal' AND _ids = '{}' THEN
         -- The workflow has ended since the call, and has released its key.
         _ids := ARRAY(SELECT id FROM tasks WHERE id = (_request.body -> 'recipient')::bigint);
-        PERFORM warn(format('workflow %s was deleted before a transaction committed its signal',
-                            coalesce(_request.task, _request.unique_key)))
-        WHERE _ids = '{}';
     END IF;
     -- A request that was set aside must not reach a later task with its key.
     _ids := ARRAY(SELECT id FROM unnest(_ids) WITH ORDINALITY AS own (id)
@@ -222,22 +218,10 @@ BEGIN
                                 coalesce(own ->> 'other', own ->> 'outcome')))
                    FILTER (WHERE own ->> 'outcome' IN ('unchangeable', 'protected', 'too_late'))
         INTO _applied, _refused FROM unnest(_outcomes) WITH ORDINALITY AS outcomes (own);
+    ELSIF _request.kind = 'signal' THEN
+        PERFORM apply_signal(_queue, lock_task(_ids[1]), _request);
     ELSIF _ids <> '{}' THEN
-        -- A completion or a signal has one task.
-        _task := lock_task(_ids[1]);
-        IF _request.kind = 'complete' THEN
-            PERFORM finish_if_completed(_task);
-        ELSE
-            IF NOT accepts_signals(_task) THEN
-                PERFORM warn(format('workflow %s ended before a transaction committed its signal, which stays unread',
-                                    _task.public_id));
-            END IF;
-            -- The history also shows a signal that has come too late.
-            PERFORM append_signal(_task, _request.payload) WHERE accepts_signals(_task) OR _task.workflow_started;
-            -- It races against timers with the time of its commit.
-            UPDATE history SET at = time_of(_request.committed_at)
-            WHERE FOUND AND task = _task.id AND position = (SELECT max(position) FROM history WHERE task = _task.id);
-        END IF;
+        PERFORM finish_if_completed(lock_task(_ids[1]));
     END IF;
 
     IF _refused IS NOT NULL THEN

@@ -38,6 +38,7 @@ BEGIN
             lease = own.lease, lease_until = own.lease_until,
             settled_lease = own.settled_lease, settled_as = own.settled_as,
             finished_at = own.finished_at, delete_at = own.delete_at, discarded_at = own.discarded_at,
+            dead_place = own.dead_place,
             result = own.result, cancel_reason = own.cancel_reason,
             failures = own.failures, failing_since = own.failing_since, crashes = own.crashes,
             requeued_at = own.requeued_at, earlier_attempts = own.earlier_attempts, requeues = own.requeues,
@@ -107,8 +108,7 @@ BEGIN
         END IF;
         IF _task.ordering = 'hold' AND _task.status = 'dead_lettered' THEN
             -- No later task of its group starts while the dead letter exists.
-            UPDATE order_members SET held_until = date_bin('1 ms', dead_letter_place(_task.delete_at), 'epoch')
-            WHERE task = _task.id;
+            PERFORM hold_order(_task);
         ELSIF _task.ordering IS NOT NULL THEN
             _leave_orders := _leave_orders || _task.id;
         END IF;

@@ -32,8 +32,9 @@ DECLARE
     _new bigint := count(*) FROM jsonb_populate_recordset(NULL::call, _calls) AS call WHERE NOT EXISTS (
         SELECT FROM owners_of(_queue.id, ARRAY[call.name], call.idempotency_key, call.unique_key, clock()) AS own,
                     task_with_id(own) AS owner
-        WHERE call.ordering IS DISTINCT FROM 'merge' OR owner.idempotency_key = call.idempotency_key
-           OR owner.status <> 'running' AND NOT owner.workflow_started);
+        WHERE (call.ordering IS DISTINCT FROM 'merge' OR owner.idempotency_key = call.idempotency_key
+               OR owner.status <> 'running' AND NOT owner.workflow_started)
+          AND (call.replaces_failed AND owner.status > 'succeeded') IS NOT TRUE);
 BEGIN
     IF current_setting('transaction_isolation') <> 'serializable' THEN
         -- Each request has used a number, so the sequence often shows that counting them is needless.
@@ -50,15 +51,18 @@ END $$;
 CREATE FUNCTION note_request(_queue queues, _kind text) RETURNS text
 RETURN note_work(_queue.id, _kind) || set_config('dtq.last_request', currval(to_regclass('numbers'))::text, true);
 
--- Each call has its `payload` as text. Returns their ids as `enqueued`, or else `full`.
+-- Each call has its `payload` as text. Returns their ids as `enqueued`, or else `full` or their first key conflict.
 CREATE FUNCTION submit_calls(_queue queues, _calls jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
     _now pg_catalog.timestamptz := clock();
     _full pg_catalog.jsonb := CASE WHEN _queue.max_depth IS NOT NULL THEN refusal_of_depth(_queue, _calls) END;
+    _conflict pg_catalog.jsonb := CASE WHEN _calls @? '$[*].idempotency_key' THEN refusal_of_keys(_queue, _calls) END;
     _ids pg_catalog.jsonb;
     _unused pg_catalog.text;
 BEGIN
-    IF _full IS NOT NULL THEN
+    IF _conflict IS NOT NULL THEN
+        RETURN _conflict;
+    ELSIF _full IS NOT NULL THEN
         RETURN jsonb_build_object('full', _full);
     END IF;
     WITH inserted AS (
@@ -79,13 +83,13 @@ CREATE FUNCTION refusal_of_keys(_queue queues, _calls jsonb) RETURNS jsonb LANGU
 BEGIN
     RETURN jsonb_build_object('index', ordinality - 1, 'owner', own, 'conflict', conflict)
     FROM jsonb_array_elements(_calls) WITH ORDINALITY, jsonb_populate_record(NULL::call, value) AS call,
-         owner_of(_queue.id, '{idempotency}', call.idempotency_key, call.name) AS own, task_with_id(id_of(own)) AS task,
-         conflict_of_repeat(call, task.status, task.payload_hash) AS conflict
-    WHERE conflict IS NOT NULL ORDER BY ordinality LIMIT 1;
+         owner_of(_queue.id, '{idempotency}', call.idempotency_key, call.name) AS own,
+         conflict_of_repeat(call, id_of(own)) AS conflict
+    WHERE conflict <> 'replaces' ORDER BY ordinality LIMIT 1;
 END $$;
 
--- Returns a `SignalOutcome` if the workflow cannot receive a signal. A request may be applied at any moment, so after
--- looking for one, this looks for its task again.
+-- Returns a `SignalOutcome` if the workflow cannot receive a signal, or already has it. A request may be applied at any
+-- moment, so after looking for one, this looks for its task again.
 CREATE FUNCTION refusal_of_signal(_signal requests) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
     _pending bigint := 0;
@@ -116,7 +120,9 @@ BEGIN
         _requested := NULL;
     END LOOP;
 
+    _refusal := repeated_signal(_task.queue, _task.public_id, _signal.body -> 'key');
     _refusal := CASE
+        WHEN _refusal IS NOT NULL THEN _refusal
         WHEN _requested.task IS NULL AND _task.id IS NULL THEN '"not_found"'
         WHEN _requested.task IS NULL AND accepts_signals(_task) IS NOT TRUE THEN
             jsonb_build_object('finished', _task.status)
@@ -138,7 +144,8 @@ BEGIN
     _action.queue := _queue.name;
     _action.task := resolve_id(_action.task);
     IF _action.kind = 'signal' THEN
-        _action.body := jsonb_strip_nulls(jsonb_build_object('recipient', (named_targets(_queue.id, _action))[1]));
+        _action.body := jsonb_strip_nulls(
+            jsonb_build_object('recipient', (named_targets(_queue.id, _action))[1], 'key', _action.body -> 'key'));
         _refusal := refusal_of_signal(_action);
     ELSIF _action.task IS NOT NULL AND _queue.id IS NULL
           AND current_setting('transaction_isolation') = 'read committed'
@@ -223,11 +230,7 @@ BEGIN
                          jsonb_build_object('now', to_millis(clock()))) THEN
         RETURN '{"expires_first": true}';
     ELSIF _request ? 'calls' THEN
-        -- Some programs of format 2 cannot read a refusal, and require the field `differing`.
-        RETURN coalesce(
-            CASE WHEN _request ? 'refuses_conflicts' AND _request @? '$.calls[*].idempotency_key'
-                 THEN refusal_of_keys(_queue, _request -> 'calls') END,
-            submit_calls(_queue, _request -> 'calls') || '{"differing": []}');
+        RETURN submit_calls(_queue, _request -> 'calls');
     ELSIF _request ? 'lease' THEN
         PERFORM submit_completion(_queue, jsonb_populate_record(NULL::lease, _request -> 'lease'), _payload);
         RETURN 'null';

@@ -131,37 +131,40 @@ RETURN _task.is_step AND CASE _status WHEN 'succeeded' THEN _task.requeues > 0 E
 -- `AdminStore::prune`.
 CREATE FUNCTION is_prunable(_task tasks) RETURNS boolean IMMUTABLE
 RETURN _task.status BETWEEN 'succeeded' AND 'expired' AND _task.requeues = 0 AND NOT is_kept_step(_task, _task.status)
+   AND NOT _task.keeps_record
    AND (_task.retention_ms = 3600000
         OR _task.retention_ms = 86400000 AND (_task.idempotency_key IS NOT NULL OR _task.unique_key IS NOT NULL));
 
--- Is added to the `delete_at` of a dead letter that does not expire, because it holds its group or may owe a cleanup.
--- That is more than 2,000 years.
-CREATE FUNCTION lasting_offset() RETURNS interval IMMUTABLE RETURN (1::bigint << 46) * interval '1 ms';
+-- Returns when a dead letter is deleted, unless it holds its group or may owe a cleanup.
+CREATE FUNCTION dead_letter_expiry(_task tasks) RETURNS timestamptz STABLE
+RETURN greatest(_task.dead_place, _task.finished_at + millis(_task.retention_ms));
 
--- Returns the `delete_at` of a dead letter without that offset. Dead letters are listed in this order.
-CREATE FUNCTION dead_letter_place(_delete_at timestamptz) RETURNS timestamptz STABLE
-RETURN CASE WHEN _delete_at >= timestamptz 'epoch' + lasting_offset() THEN _delete_at - lasting_offset()
-            ELSE _delete_at END;
+-- Returns the error of a task whose time to live has ended.
+CREATE FUNCTION expiry_message(_task tasks) RETURNS text STABLE
+RETURN concat('its time to live ended', '; last error: ' || (last_failure(_task.failures) ->> 'message'));
 
 -- Gives a task its final status, and starts its retention.
 CREATE FUNCTION as_finished(_task tasks, _status status) RETURNS tasks LANGUAGE plpgsql AS $$
 DECLARE
-    _latest_deletion timestamptz;
+    _latest_place timestamptz;
 BEGIN
+    IF _status = 'expired' AND _task.ordering = 'hold' THEN
+        -- Only a dead letter can hold the group.
+        _task := add_failure(_task, failure_of(_task, 'expired', expiry_message(_task)));
+        _status := 'dead_lettered';
+    END IF;
     _task.finished_at := clock();
     _task.failing_since := NULL;
     _task.delete_at := _task.finished_at + millis(_task.retention_ms);
     IF _status = 'dead_lettered' THEN
-        -- Each dead letter must have a later place than those that are stored, whether they expire or not. Those
-        -- of one set may share a place, and are then listed by their ids.
-        SELECT max(dead_letter_place(delete_at)) INTO _latest_deletion
-        FROM unnest(ARRAY[timestamptz 'epoch' + lasting_offset(), 'infinity']) AS bound, LATERAL (
-            SELECT delete_at FROM tasks WHERE queue = _task.queue AND status = 'dead_lettered' AND delete_at < bound
-            ORDER BY delete_at DESC LIMIT 1) AS latest;
-        _task.delete_at := greatest(_task.finished_at + dead_letter_retention(), _latest_deletion + interval '1 us');
-        IF _task.ordering = 'hold' OR may_owe_cleanups(_task, last_failure(_task.failures) ->> 'kind') THEN
-            _task.delete_at := _task.delete_at + lasting_offset();
-        END IF;
+        -- Each dead letter must have a later place than those that are stored. Those of one set may share a place, and
+        -- are then listed by their ids.
+        SELECT dead_place INTO _latest_place FROM tasks WHERE queue = _task.queue AND dead_place IS NOT NULL
+        ORDER BY dead_place DESC LIMIT 1;
+        _task.dead_place := greatest(_task.finished_at + dead_letter_retention(), _latest_place + interval '1 us');
+        _task.delete_at := CASE
+            WHEN _task.ordering = 'hold' OR may_owe_cleanups(_task, last_failure(_task.failures) ->> 'kind')
+            THEN 'infinity' ELSE dead_letter_expiry(_task) END;
     ELSIF is_kept_step(_task, _status) THEN
         -- From the end of its own retention on, workers check whether its workflow still needs it.
         UPDATE parents SET check_at = _task.delete_at WHERE task = _task.id;

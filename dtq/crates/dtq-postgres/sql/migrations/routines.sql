@@ -14,16 +14,9 @@ DROP FUNCTION IF EXISTS
     finish_as_superseded, follow_up, make_ready, promote, promote_if_due, release_task, requeue, reschedule,
     return_to_front, revive, set_status, settle_successes, start_if_first, supersede, supersede_run CASCADE;
 
--- A dead letter that holds its group or owes a cleanup no longer expires. This is no step of its own, because only the
--- new functions can tell it from the others. See `lasting_offset`.
-UPDATE tasks SET delete_at = delete_at + (1::bigint << 46) * interval '1 ms'
-WHERE _installed = 1 AND queue = ANY (ARRAY(SELECT id FROM queues)) AND status = 'dead_lettered'
-  AND delete_at IS NOT NULL AND discarded_at IS NULL
-  AND (EXISTS (SELECT FROM order_members WHERE task = tasks.id AND held_until IS NOT NULL)
-       OR workflow_started AND failures[cardinality(failures)] ->> 'kind' IN ('cleanup', 'unknown_task'));
-
 -- Format 1, whose programs the first step has shut out.
-IF _installed = 1 AND oldest_version() > 1 THEN
+IF _installed = 1 AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = 'action'::regclass AND attname = 'ttl_ms')
+THEN
     ALTER TYPE action ADD ATTRIBUTE max_crashes bigint, ADD ATTRIBUTE ttl_ms bigint, ADD ATTRIBUTE retention_ms bigint,
                       ADD ATTRIBUTE dead_letter boolean;
     ALTER TYPE new_step ADD ATTRIBUTE deadline_ms bigint;
@@ -37,26 +30,58 @@ IF _installed = 1 AND oldest_version() > 1 THEN
     LOOP
         EXECUTE _statement;
     END LOOP;
+END IF;
 
-    -- The public function loses a parameter, and keeps its grants.
-    ALTER FUNCTION signal(text, anycompatible, text, text, text, text) RENAME TO signal_of_format_1;
-    CREATE OR REPLACE FUNCTION signal(
-        name text, value anycompatible DEFAULT 'null'::jsonb,
-        id text DEFAULT NULL, task text DEFAULT NULL, key text DEFAULT NULL
-    ) RETURNS void LANGUAGE plpgsql AS 'BEGIN END';
-    REVOKE ALL ON FUNCTION signal FROM PUBLIC;
+IF _installed < 3 THEN
+    ALTER TYPE call ADD ATTRIBUTE other_hashes bigint[], ADD ATTRIBUTE replaces_failed boolean,
+                    ADD ATTRIBUTE submitter text, ADD ATTRIBUTE order_name text, ADD ATTRIBUTE keeps_record boolean,
+                    ADD ATTRIBUTE refusal text;
+    ALTER TYPE action ADD ATTRIBUTE signal text;
+    IF to_regtype('placement') IS NOT NULL THEN
+        ALTER TYPE placement ADD ATTRIBUTE order_position bigint;
+    END IF;
+    ALTER TYPE argument ADD ATTRIBUTE is_default boolean, ADD ATTRIBUTE is_compared boolean;
+    DROP FUNCTION IF EXISTS lasting_offset, dead_letter_place, conflict_of_repeat, add_receipt, add_key_options CASCADE;
+
+    -- The public functions get other parameters, and keep their grants.
+    FOR _function IN
+        SELECT pg_proc.oid, proname, proacl, format('%s_of_format_%s', proname, _installed) AS old_name, parameters
+        FROM pg_proc JOIN (VALUES
+            ('signal', 'name text, value anycompatible, id text, task text, key text, idempotency_key text) '
+                       'RETURNS void'),
+            ('enqueue', 'task text, arguments anycompatible, priority int, delay interval, due_at timestamptz, '
+                        'group_name text, idempotency_key text, unique_key text, metadata jsonb, '
+                        'replace_failed boolean) RETURNS text')
+        ) AS new (name, parameters) ON name = proname WHERE pronamespace = _namespace
+    LOOP
+        EXECUTE format('ALTER FUNCTION %s RENAME TO %I', _function.oid::regprocedure, _function.old_name);
+        EXECUTE format($f$CREATE OR REPLACE FUNCTION %I(%s LANGUAGE plpgsql AS 'BEGIN END'$f$,
+                       _function.proname, _function.parameters);
+        EXECUTE format('REVOKE ALL ON FUNCTION %I FROM PUBLIC', _function.proname);
+        FOR _statement IN
+            SELECT format('GRANT EXECUTE ON FUNCTION %I TO %s %s', _function.proname,
+                          CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END,
+                          CASE WHEN is_grantable THEN 'WITH GRANT OPTION' END)
+            FROM aclexplode(_function.proacl)
+        LOOP
+            EXECUTE _statement;
+        END LOOP;
+        BEGIN
+            EXECUTE format('DROP FUNCTION %s', _function.oid::regprocedure);
+        EXCEPTION WHEN dependent_objects_still_exist THEN
+            -- A function or a view of the application keeps calling it.
+            NULL;
+        END;
+    END LOOP;
+    -- The bodies of the kept ones do not know the new rules.
     FOR _statement IN
-        SELECT format('GRANT EXECUTE ON FUNCTION signal TO %s %s',
-                      CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END,
-                      CASE WHEN is_grantable THEN 'WITH GRANT OPTION' END)
-        FROM pg_proc, aclexplode(proacl) WHERE pg_proc.oid = 'signal_of_format_1'::regproc
+        SELECT replace(pg_get_functiondef(kept.oid), kept.prosrc, format(
+            'BEGIN %s %I(%s); END', CASE heir.proname WHEN 'signal' THEN 'PERFORM' ELSE 'RETURN' END, heir.proname,
+            (SELECT string_agg(format('%I => $%s', name, place), ', ')
+             FROM unnest(kept.proargnames) WITH ORDINALITY AS own (name, place) WHERE name = ANY (heir.proargnames))))
+        FROM pg_proc AS kept JOIN pg_proc AS heir USING (pronamespace)
+        WHERE pronamespace = _namespace AND starts_with(kept.proname, heir.proname || '_of_format_')
     LOOP
         EXECUTE _statement;
     END LOOP;
-    BEGIN
-        DROP FUNCTION signal_of_format_1;
-    EXCEPTION WHEN dependent_objects_still_exist THEN
-        -- A function or a view of the application keeps calling it.
-        NULL;
-    END;
 END IF;

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use dtq_core::internal::canonical;
+use dtq_core::store::remote::senders::repeat_once;
 use dtq_core::store::{EnqueueOutcome, KeyConflict, QueueFull, Refusal, Result};
 use dtq_core::types::{NewTask, Policy, Priority, QueueName, TaskId, Timestamp, UniqueMode, stored_secrets};
 use serde::Deserialize;
@@ -36,9 +36,16 @@ impl PostgresStore {
             calls.push(merge(call_json(task), object! { "is_repeated": is_repeated }));
         }
         let locks = tasks.iter().any(|task| has_key_or_order(task) || task.group.is_some());
-        let request = object! { "locks": locks, "calls": calls };
-        let call = self.call("enqueue", request).in_queue(queue).attach(tasks.iter().map(|task| Some(&task.payload)));
-        Ok(call.send::<Vec<Outcome>>().await?.into_iter().map(|outcome| outcome.in_queue(queue)).collect())
+        let sender = self.senders.take();
+        let mut request = object! { "locks": locks, "calls": calls, "sender": sender.name, "number": sender.call };
+        let send = || {
+            let call = self.call_with("enqueue", &request).in_queue(queue);
+            request["is_copy"] = true.into();
+            call.attach(tasks.iter().map(|task| Some(&task.payload))).send::<Vec<Outcome>>()
+        };
+        let outcomes = repeat_once(send).await?;
+        self.senders.release(sender);
+        Ok(outcomes.into_iter().map(|outcome| outcome.in_queue(queue)).collect())
     }
 }
 
@@ -76,6 +83,8 @@ pub(super) fn call_json(task: &NewTask) -> Value {
         "metadata": if task.metadata.is_empty() { None } else { Some(&task.metadata) },
         "on_failure": on_failure,
         "schedule": task.schedule,
+        "submitter": task.submitter,
+        "refusal": task.refusal,
         "delay_ms": task.effective_delay().duration().map(millis),
         "due_at_ms": task.effective_delay().instant().map(Timestamp::as_millis),
         "age_ms": if task.age().is_zero() { None } else { Some(millis(task.age())) },
@@ -99,6 +108,7 @@ fn required_fields(name: &str, priority: Priority, policy: &Policy) -> Value {
         "ttl_ms": policy.ttl.map(millis),
         "dead_letter": policy.dead_letter,
         "workflow": policy.workflow,
+        "keeps_record": policy.keeps_record.then_some(true),
     }
 }
 
@@ -109,8 +119,13 @@ fn key_fields(task: &NewTask) -> Value {
         Some(ordered) => Some(if ordered.holds_group() { "hold" } else { "release" }),
         None => task.merge_key().map(|_| "merge"),
     };
+    let hashes = task.payload_hashes();
+    let others = Vec::from_iter(hashes.others.iter().map(|hash| hash.cast_signed()));
     let keys = object! {
         "ordering": ordering,
+        "order_name": task.order_name(),
+        "other_hashes": if others.is_empty() { None } else { Some(others) },
+        "replaces_failed": task.replaces_failed.then_some(true),
         "idempotency_key": task.idempotency.as_ref().map(|idempotency| &idempotency.key),
         "key_retention_ms": task.idempotency.as_ref().map(|idempotency| millis(idempotency.keep)),
         "unique_key": task.unique.as_ref().map(|unique| &unique.key),
@@ -118,12 +133,10 @@ fn key_fields(task: &NewTask) -> Value {
         "max_wait_ms":
             if let Some(UniqueMode::Debounce { max_wait, .. }) = mode { Some(millis(max_wait)) } else { None },
     };
-    merge(keys, fingerprint(&task.payload))
+    merge(keys, fingerprint(&task.payload, hashes.own))
 }
 
 /// Returns the fields by which the store compares arguments.
-pub(super) fn fingerprint(payload: &[u8]) -> Value {
-    object! {
-        "payload_hash": canonical::payload_hash(payload).cast_signed(), "has_secrets": stored_secrets::any(payload),
-    }
+pub(super) fn fingerprint(payload: &[u8], hash: u64) -> Value {
+    object! { "payload_hash": hash.cast_signed(), "has_secrets": stored_secrets::any(payload) }
 }

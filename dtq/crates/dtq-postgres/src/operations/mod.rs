@@ -119,7 +119,7 @@ impl Transport for PostgresStore {
         enqueue::call_json(task)
     }
 
-    fn fingerprint(&self, payload: &[u8]) -> Value {
-        enqueue::fingerprint(payload)
+    fn fingerprint(&self, payload: &[u8], hash: u64) -> Value {
+        enqueue::fingerprint(payload, hash)
     }
 }

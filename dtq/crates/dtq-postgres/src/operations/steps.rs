@@ -4,12 +4,12 @@ use async_trait::async_trait;
 use dtq_core::internal::sorted_distinct;
 use dtq_core::store::remote::{cancel_reason, encode_entry};
 use dtq_core::store::{AdvanceRequest, BATCH, CancelStepsRequest, HistoryEntry, Result, Settlement, StepStore};
-use dtq_core::types::{Lease, NewTask, QueueName, TaskId, Timestamp, WorkflowStep};
+use dtq_core::types::{Lease, NewTask, QueueName, TaskId, Timestamp, WorkflowStep, stored_secrets};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::claim::{concerns_others, lease_json};
-use super::enqueue::{call_json, fingerprint, has_key_or_order};
+use super::enqueue::{call_json, has_key_or_order};
 use super::settle::settlement_json;
 use crate::PostgresStore;
 use crate::json::{bigint, merge, object};
@@ -42,6 +42,7 @@ impl PostgresStore {
             "handled_signals": bigint(advance.handled_signals),
             "closes_after": advance.closes_after.map(bigint),
             "has_unreadable_signals": advance.has_unreadable_signals,
+            "awaited_signals": advance.awaited_signals,
             "unless_cancelled": advance.unless_cancelled,
             "milestone": advance.milestone,
         };
@@ -58,7 +59,7 @@ impl PostgresStore {
             let times: Value = [None].into_iter().chain(new.kept.iter().map(|(at, _)| Some(at.as_millis()))).collect();
             let fields = object! { "replacement_times": times };
             match arguments {
-                Some(payload) => merge(fields, fingerprint(payload)),
+                Some(payload) => merge(fields, object! { "has_secrets": stored_secrets::any(payload) }),
                 None => fields,
             }
         } else {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use dtq_core::internal::{boxed, lock};
-use dtq_core::store::remote::{action_fields, audit, cancel_reason, encode_entry, without_nulls};
+use dtq_core::store::remote::{action_fields, audit, cancel_reason, encode_entry, encode_signal_key, without_nulls};
 use dtq_core::store::{
     ChangeRefusal, HistoryEntry, KeyConflict, QueueFull, Result, Selection, SignalOutcome, TaskAction,
     TransactionOutcome, TransactionRequest, TransactionStore,
@@ -116,6 +116,7 @@ impl TransactionStore for PostgresStore {
                 TransactionOutcome::Full(QueueFull { queue: queue.clone(), depth, limit })
             }
             Reply::Unchangeable { unchangeable } => TransactionOutcome::Unchangeable(unchangeable),
+            Reply::NotSent { signal: SignalOutcome::Stored, .. } => TransactionOutcome::Accepted,
             Reply::NotSent { signal, id } => TransactionOutcome::NotSent(signal, id),
         })
     }
@@ -141,14 +142,15 @@ fn request_json(request: TransactionRequest) -> Value {
     match request {
         TransactionRequest::Enqueue(tasks) => {
             let call = |task: &NewTask| with_payload(call_json(task), Some(&task.payload));
-            object! { "calls": Value::from_iter(tasks.iter().map(call)), "refuses_conflicts": true }
+            object! { "calls": Value::from_iter(tasks.iter().map(call)) }
         }
         TransactionRequest::Cancel(tasks, actor) => {
             audited(&tasks, &TaskAction::Cancel { statuses: Vec::new(), force: false }, &actor)
         }
         TransactionRequest::Change(tasks, changes, actor) => audited(&tasks, &TaskAction::Change(changes), &actor),
-        TransactionRequest::Signal(tasks, name, value) => {
-            let action = merge(selection_json(&tasks), object! { "kind": "signal" });
+        TransactionRequest::Signal(tasks, name, value, key) => {
+            let body = object! { "key": key.as_ref().map(encode_signal_key) };
+            let action = merge(selection_json(&tasks), object! { "kind": "signal", "body": body });
             with_payload(object! { "action": action }, Some(&encode_entry(&HistoryEntry::Signal { name, value })))
         }
         TransactionRequest::Complete(lease, result) => {

@@ -3,9 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::key_names::{Keys, queue_of};
+use crate::reply;
 use dtq_core::internal::migrations;
 use dtq_core::internal::{boxed, join_boxed};
 use dtq_core::store::{Result, StoreError};
+use dtq_core::types::default_order;
 use futures_util::future::{BoxFuture, try_join_all};
 use redis::{Arg, Cmd, Pipeline, Value};
 use tokio::runtime::Handle;
@@ -96,7 +99,8 @@ impl Router {
     /// Upgrades the keys under `root`. The server keeps the progress, so any client continues after an interruption.
     async fn migrate(&self, root: &[u8]) -> Result<()> {
         let root = String::from_utf8_lossy(root);
-        let call = LIBRARY.migrate.call(&root);
+        let mut call = LIBRARY.migrate.call(&root);
+        call.arg(self.orders(&root).await?);
         loop {
             match self.call_once("migrate", &LIBRARY.migrate, &call).await {
                 Ok(Value::Int(1)) => {}
@@ -110,6 +114,23 @@ impl Router {
         }
         tracing::info!(keys = %root, "the store was upgraded");
         Ok(())
+    }
+
+    /// Returns the names of the orders of a queue's tasks as JSON, from their stored definitions. A call on a cluster
+    /// cannot read these itself.
+    async fn orders(&self, root: &str) -> Result<String> {
+        let Some((prefix, _)) = root.rsplit_once(":{").filter(|_| queue_of(root).is_some()) else {
+            return Ok("{}".into());
+        };
+        let key = Keys::new(prefix).fleet() + "definitions";
+        let stored = self.run("migrate", redis::cmd("HVALS").arg(key)).await?;
+        let order_of = |json: Value| {
+            let own: serde_json::Value = serde_json::from_str(&reply::text(json)?).ok()?;
+            let template = own["group"].as_str().filter(|_| own["ordered"].is_string())?;
+            Some((own["name"].as_str()?.to_owned(), default_order(template).into()))
+        };
+        let orders = serde_json::Map::from_iter(reply::list(stored).into_iter().flatten().filter_map(order_of));
+        Ok(serde_json::Value::from(orders).to_string())
     }
 
     /// Runs a command whose first argument is its key.

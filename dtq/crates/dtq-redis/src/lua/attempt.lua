@@ -47,12 +47,13 @@ end
 
 -- Finishes a task whose time to live has ended.
 function attempt.expire(q, task)
-  attempt.finish(q, task, 'expired')
-  if not task.options.on_failure then return end
   local message = 'its time to live ended'
   local _, last_error = tasks.last_failure(task)
   if last_error then message = message .. '; last error: ' .. last_error end
-  on_failure(q, task, 'expired', message)
+  local holds_group = task.options.ordered == 'hold' -- Only a dead letter can do that.
+  if holds_group then tasks.add_failure(q, task, 'expired', message) end
+  attempt.finish(q, task, holds_group and 'dead_lettered' or 'expired')
+  if task.options.on_failure then on_failure(q, task, 'expired', message) end
 end
 
 -- Runs a dropped task again instead of ending it as cancelled. A workflow starts from the beginning.

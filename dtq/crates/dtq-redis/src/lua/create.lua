@@ -1,6 +1,7 @@
 -- create.lua: creates tasks, unless another task has one of their keys.
 
 local backlog = require('backlog')
+local dead = require('dead')
 local due = require('due')
 local keys = require('keys')
 local latest_calls = require('latest_calls')
@@ -23,8 +24,8 @@ end
 
 -- Returns the reply for an existing task: `<word> <id>`, or `<word>_other <id>` if that task has other arguments. Also
 -- returns whether it has.
-local function existing(word, owner, payload, options, id)
-  local is_other = owner and not tasks.has_payload(owner, payload, options)
+local function existing(word, owner, payload, options, how, id)
+  local is_other = owner and not tasks.has_payload(owner, payload, options, how.other_hashes)
   if is_other then word = word .. '_other' end
   return word .. ' ' .. id, is_other
 end
@@ -42,34 +43,41 @@ local function merge(q, priority, name, payload, options, how)
   return 'existing ' .. task.id
 end
 
--- Returns the reply if another task has the idempotency key of the new task.
-local function find_duplicate(q, name, payload, options)
-  local task = options.idempotency_key and keys.find(q, name, options.idempotency_key)
-  if not task then return nil end
-  if not task.ended then workflows.join(q, task, options) end
-  local reply, is_other = existing(task.ended and 'existing' or 'in_progress', task, payload, options, task.id)
-  if options.merges then return reply end
-  if task.ended and task.status ~= 'succeeded' then return reply .. ' ' .. task.status end
-  return is_other and reply .. ' other_arguments' or reply
-end
-
 -- Returns whether a task will end as cancelled. A dropped step does not count, because a call that joins it revives it.
 local function is_being_cancelled(q, task)
   return task.record.cancel and not task.record.dropped and not workflows.has_committed(q, task)
 end
 
+-- Returns the reply if another task has the idempotency key of the new task. Returns nil and that task if the call
+-- replaces it.
+local function find_duplicate(q, name, payload, options, how)
+  local task = options.idempotency_key and keys.find(q, name, options.idempotency_key)
+  if not task then return nil end
+  local reply, is_other = existing(task.ended and 'existing' or 'in_progress', task, payload, options, how, task.id)
+  if options.submitter and options.submitter ~= tasks.submitter(task) then return reply .. ' other_caller' end
+  local has_failed = task.ended and task.status ~= 'succeeded'
+  if has_failed and how.replaces_failed then return nil, task end
+  if not options.merges then
+    if has_failed then return reply .. ' ' .. task.status end
+    if is_other then return reply .. ' other_arguments' end
+    if not task.ended and is_being_cancelled(q, task) then return reply .. ' being_cancelled' end
+  end
+  if not task.ended then workflows.join(q, task, options) end
+  return reply
+end
+
 -- Returns the reply if another task has the unique key of the new task, and otherwise nil.
-local function unique_conflict(q, name, payload, options)
+local function unique_conflict(q, name, payload, options, how)
   local owner, id = keys.unique_owner(q, name, options)
   if not id then return nil end
   -- A finished task keeps the key until its `unique_period` ends.
-  if not owner then return (existing('existing', tasks.find(q, id), payload, options, id)) end
+  if not owner then return (existing('existing', tasks.find(q, id), payload, options, how, id)) end
 
   local is_cancelled = is_being_cancelled(q, owner)
   -- A task that is being cancelled gives up its key, but a workflow keeps it while it cleans up.
   if is_cancelled and not tasks.is_started_workflow(owner) then return nil end
   workflows.join(q, owner, options)
-  local reply = existing('existing', owner, payload, options, id)
+  local reply = existing('existing', owner, payload, options, how, id)
   return is_cancelled and reply .. ' being_cancelled' or reply
 end
 
@@ -80,7 +88,7 @@ local function conflict(q, priority, name, payload, options, how, tail)
     if tail.is_empty then return nil end
     return merge(q, priority, name, payload, options, how)
   end
-  if options.unique_key then return unique_conflict(q, name, payload, options) end
+  if options.unique_key then return unique_conflict(q, name, payload, options, how) end
   return nil
 end
 
@@ -135,17 +143,28 @@ function create.enqueue(q, priority, name, payload, options, text, how, refusal)
   end
 
   local tail = order.applies(options) and order.tail(q, name, options)
-  local duplicate = find_duplicate(q, name, payload, options)
+  local duplicate, replaced = find_duplicate(q, name, payload, options, how)
   if duplicate then return duplicate end
   local reply, is_successor = conflict(q, priority, name, payload, options, how, tail)
   if reply then return reply end
   if refusal and not is_successor then return refusal end -- The depth limit does not apply to such a successor.
 
+  -- The dead letter of a replaced task is discarded, unless it may owe a cleanup.
+  local retires = replaced and replaced.record.dead and not replaced.defect and not tasks.may_owe_cleanups(replaced)
+  if options.ordered then
+    if retires then order.inherit(q, tail, replaced) end
+    options.position = tail.position
+    text = cjson.encode(options)
+  end
   local id, time = store(q, priority, name, payload, options, text, how, tail)
   if tail then order.join(tail, id) end
   if options.merges then latest_calls.set(q, id, name, options) end
   keys.take(q, id, name, options)
   queue.event(q, 'queued', id, 1)
+  if retires then
+    order.release(q, replaced.id)
+    dead.discard(q, replaced)
+  end
   return id, true, time
 end
 

@@ -33,7 +33,8 @@ end
 -- Lets the keys of a dead letter expire at the end of its retention, which has changed.
 function dead.set_expiry(q, task)
   local left = math.max(0, finished.expiry(task) - q.now)
-  redis.call('PEXPIRE', q.root .. 'done:' .. task.id, queue.digits(left))
+  queue.expire(q.root .. 'done:' .. task.id, left)
+  keys.set_expiry(q, task, left)
   reports.finish(q, task, left)
 end
 

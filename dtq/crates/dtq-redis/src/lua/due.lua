@@ -37,15 +37,11 @@ local SETS = queue.extend({ OTHERS, EXPIRY, SCHEDULES }, TASK_SETS)
 local PRIORITY_SPAN = due.NEVER + 1
 
 -- The kinds of members that are not tasks, by their first character.
-local KINDS = { ['~'] = 'limit', ['!'] = 'hold_end' }
+local KINDS = { ['~'] = 'limit' }
 
 -- Returns the member for a task name that waits for a time, or without a name for a queue that does. See
 -- limits/eligible.lua.
 function due.limit(name) return '~' .. (name or '') end
-
--- Returns the member for the expiry of a dead letter that holds an ordered group. Only a worker of format 2
--- writes such a dead letter.
-function due.hold_end(id) return '!' .. id end
 
 -- Returns the key of the tasks with a status.
 function due.key(q, status) return q.root .. OF_STATUS[status] end
@@ -115,7 +111,7 @@ local function change(q, set, member, before, time)
   end
 end
 
--- Sets the time of a member from `due.limit` or `due.hold_end`.
+-- Sets the time of a member from `due.limit`.
 function due.set(q, member, time) change(q, OTHERS, member, UNKNOWN_TIME, time) end
 
 -- Removes such a member.

@@ -45,6 +45,7 @@ local function is_prunable(task, status)
 end
 
 local function has_default_retention(task, retention)
+  if task.options.keeps_record then return false end
   return retention == tasks.RETENTION or has_key(task) and retention == DEFAULT_KEEP
 end
 

@@ -6,8 +6,8 @@
 -- The keys that belong to no queue have a version too. operations/migrate.lua upgrades the keys.
 
 -- Increment VERSION with each change of a key or a value. Raise OLDEST if earlier programs cannot use the result.
-local VERSION = 3
-local OLDEST = 1
+local VERSION = 4
+local OLDEST = 4
 
 local format = {}
 
@@ -28,6 +28,11 @@ function format.read(root)
   local version, oldest = string.match(stored, '^(%d+) (%d+)$')
   if not version or tonumber(oldest) > VERSION then return 'newer', version or stored end
   return tonumber(version) < VERSION and 'older' or 'usable', tonumber(version)
+end
+
+-- Refuses earlier programs, before the keys of a version are migrated.
+function format.close(root, version)
+  redis.call('SET', root .. 'format', version .. ' ' .. OLDEST)
 end
 
 function format.write(root)

@@ -1,7 +1,8 @@
 -- keys.lua: task keys. Each is a string that contains the id of its task. A key belongs to a task name.
 --
---   idempotency:<name>/<key>   without TTL until the task finishes, then for `key_retention` ms. The key of a call that
---                              was merged into the task has this TTL from the start.
+--   idempotency:<name>/<key>   without TTL until the task finishes, then for `key_retention` ms, or as long as the
+--                              record of its dead letter. The key of a call that was merged into the task has its TTL
+--                              from the start.
 --   unique:<name>/<key>        a unique key that skips calls: until the task finishes, or for `unique_period` ms
 --   keyed                      set: the task names that have had a key, which operations/find_by_key.lua searches
 --
@@ -73,8 +74,13 @@ local function expire_idempotency(q, task, retention)
   if retention == 0 then
     redis.call('DEL', key)
   else
-    redis.call('PEXPIRE', key, queue.digits(task.options.key_retention))
+    queue.expire(key, retention)
   end
+end
+
+-- Lets the idempotency key of a dead letter expire in this many ms.
+function keys.set_expiry(q, task, retention)
+  if task.options.idempotency_key then expire_idempotency(q, task, retention) end
 end
 
 -- Releases the idempotency key of a task before its retention is over. Returns false if the task did not own one.
@@ -95,7 +101,9 @@ function keys.finish(q, task, status, retention)
   if not options.idempotency_key and not is_released then return end
   queue.defer(q, function()
     if is_released then release_unique(q, task) end
-    if options.idempotency_key then expire_idempotency(q, task, retention) end
+    if not options.idempotency_key then return end
+    local lasts_as_record = retention == 0 or status == 'dead_lettered'
+    expire_idempotency(q, task, lasts_as_record and retention or options.key_retention)
   end)
 end
 

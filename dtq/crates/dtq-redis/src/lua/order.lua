@@ -2,13 +2,17 @@
 -- are `waiting` and have no entry, so no retry, release or reclaim can change the order.
 --
 -- The `ordered` option says what follows a dead letter. With `release`, the next task starts. With `hold`, the dead
--- letter stays first and *holds* the group, until it is requeued, discarded or purged.
+-- letter keeps its position and *holds* the group, until it is requeued, discarded or purged.
 --
---   order:<name> <group>   sorted set: the ids of the group's unfinished tasks and of the dead letter that holds it, by
---                          position
+-- The `order` option names the order, and `position` is the task's score in it, to which a requeue returns it. If a
+-- later task is already at the front, that one is *pinned* there, with the score 0, until it ends.
+--
+--   ordered:<length>:<order>:<group>
+--                          sorted set: the ids of the group's unfinished tasks and of the dead letters that hold it
+--   orders                 hash, by task name: the order of the tasks from before format 4, which have no such option
 --   order:<name>/<key>     sorted set: the unfinished tasks with a unique key that merges calls, see merging.lua
 --   held_groups            sorted set: the dead letters that hold a group, by the time of their failure
---   holds                  hash, by id: the `name` and `group` of each, so that a listing reads no record
+--   holds                  hash, by id: the `name`, `order` and `group` of each, so that a listing reads no record
 --
 -- A task is *lost* if it has ended without leaving its group, because its record was damaged or its entry was deleted.
 
@@ -24,9 +28,26 @@ local MAX_LOST = 8
 
 local order = {}
 
+-- Returns the name of the order of a task in an ordered group.
+function order.name(q, name, options)
+  return options.order or redis.call('HGET', q.root .. 'orders', name) or name
+end
+
 local function key(q, name, options)
   if options.merges then return q.root .. 'order:' .. name .. '/' .. options.unique_key end
-  return q.root .. 'order:' .. name .. ' ' .. options.group
+  local own = order.name(q, name, options)
+  return q.root .. 'ordered:' .. #own .. ':' .. own .. ':' .. options.group
+end
+order.key = key
+
+-- Returns the position of a task that has no such option.
+function order.position_of(id)
+  local time, number = string.match(id, '^%d+%-(%d+)%-(%d+)$')
+  return queue.digits((time or 0) * 1000 + math.min(number or 0, 999))
+end
+
+local function position(task)
+  return task.options.position or order.position_of(task.id)
 end
 
 -- Returns whether a task with these options waits for earlier ones.
@@ -59,12 +80,18 @@ end
 function order.tail(q, name, options)
   local group_key = key(q, name, options)
   local last = redis.call('ZRANGE', group_key, '-1', '-1', 'WITHSCORES')[2]
-  return { key = group_key, position = (last or 0) + 1, is_empty = not last }
+  -- With the time, positions keep growing after the group has been empty.
+  return { key = group_key, position = queue.digits(math.max((last or 0) + 1, q.now * 1000)), is_empty = not last }
 end
 
 -- Appends a task at a result of `order.tail`, unless the group already contains it.
 function order.join(tail, id)
-  redis.call('ZADD', tail.key, 'NX', queue.digits(tail.position), id)
+  redis.call('ZADD', tail.key, 'NX', tail.position, id)
+end
+
+-- Lets a new task take the position of a dead letter that holds the same group.
+function order.inherit(q, tail, old)
+  if old.options.ordered == 'hold' and key(q, old.name, old.options) == tail.key then tail.position = position(old) end
 end
 
 -- Stores a task until it is the first of its group, or until it expires.
@@ -94,7 +121,7 @@ local function start_first(q, task, group_key, name, options)
     tasks.set_damaged(task)
     task.name = name
     task.options = {
-      group = options.group, ordered = options.ordered,
+      group = options.group, ordered = options.ordered, order = options.order,
       merges = options.merges, unique_key = options.merges and options.unique_key,
     }
   elseif task.status ~= 'waiting' or tasks.is_started_workflow(task) then
@@ -108,7 +135,7 @@ end
 
 -- Records that a dead letter holds its group.
 local function start_hold(q, id, name, options)
-  local hold = { name = name, group = options.group }
+  local hold = { name = name, group = options.group, order = options.order }
   redis.call('HSET', q.root .. 'holds', id, cjson.encode(hold))
   redis.call('ZADD', q.root .. 'held_groups', q.now, id)
 end
@@ -135,7 +162,9 @@ function order.continue(q, name, options)
     if redis.call('HEXISTS', q.root .. 'holds', first) == 1 then return end
 
     local finished = options.ordered == 'hold' and tasks.find_finished(q, first)
-    if finished and finished.record.dead then return start_hold(q, first, name, options) end
+    if finished and finished.record.dead and finished.options.ordered ~= 'release' then
+      return start_hold(q, first, name, options)
+    end
     redis.call('ZREM', group_key, first)
   end
 end
@@ -159,7 +188,6 @@ local function end_hold(q, id)
   if not text then return nil end
   redis.call('HDEL', q.root .. 'holds', id)
   redis.call('ZREM', q.root .. 'held_groups', id)
-  due.remove(q, due.hold_end(id))
   return parse.hold(text) -- If it is damaged, the dead letter stays in its group as a lost task.
 end
 
@@ -168,7 +196,7 @@ local function finish_merged(q, task, retention)
   local group_key = key(q, task.name, task.options)
   redis.call('ZREM', group_key, task.id)
   local is_last = redis.call('EXISTS', group_key) == 0
-  latest_calls.finish(q, task, retention, is_last)
+  latest_calls.finish(q, task, retention < math.huge and retention or tasks.DEAD_LETTER_RETENTION, is_last)
   if not is_last then order.continue(q, task.name, task.options) end
 end
 
@@ -178,20 +206,29 @@ function order.finish(q, task, status, retention)
   if options.merges then return finish_merged(q, task, retention) end
   if status ~= 'dead_lettered' or options.ordered ~= 'hold' then return leave(q, task.id, task.name, options) end
   start_hold(q, task.id, task.name, options)
+  -- If it was pinned, an earlier task is first now.
+  redis.call('ZADD', key(q, task.name, options), 'XX', position(task), task.id)
+  order.continue(q, task.name, options)
 end
 
 -- Continues the group that a dead letter holds, if there is one.
 function order.release(q, id)
   local hold = end_hold(q, id)
-  if hold then leave(q, id, hold.name, { group = hold.group, ordered = 'hold' }) end
+  if hold then leave(q, id, hold.name, { group = hold.group, order = hold.order, ordered = 'hold' }) end
 end
 
--- Returns a requeued task to its group: to the front if it held the group, else to the end. Returns whether it may
--- start.
+-- Returns a requeued task to its position. Returns whether it may start.
 function order.rejoin(q, task)
+  local tail = order.tail(q, task.name, task.options)
+  if task.options.merges then
+    latest_calls.reopen(q, task)
+  else
+    tail.position = position(task)
+    local first = first_of(tail.key)
+    if first and tasks.is_unfinished(q, first) then redis.call('ZADD', tail.key, 0, first) end
+  end
   end_hold(q, task.id)
-  if task.options.merges then latest_calls.reopen(q, task) end
-  order.join(order.tail(q, task.name, task.options), task.id)
+  order.join(tail, task.id)
   return order.is_first(q, task.id, task.name, task.options)
 end
 

@@ -84,6 +84,8 @@ local function is_order(value) return value == 'release' or value == 'hold' end
 
 local function is_step_kind(value) return value == 'undoable' or value == 'pivot' or value == 'cleanup' end
 
+local function is_position(value) return is_text(value) and string.find(value, '^%d+$') ~= nil end
+
 local are_options -- Defined below. Options contain a handler, which contains options.
 
 local function is_handler(handler)
@@ -100,6 +102,7 @@ local OPTIONS = {
   idempotency_key = TEXT, key_retention = MILLIS, step_kind = is_step_kind, inherits_protection = FLAG,
   step_deadline = MILLIS, first_claimed = MILLIS,
   unique_key = TEXT, merges = FLAG, unique_period = is_period, payload_hash = TEXT,
+  order = TEXT, position = is_position, submitter = TEXT, keeps_record = FLAG,
 }
 
 -- Returns whether a value is an object whose fields pass their checks.
@@ -145,7 +148,9 @@ local LINK = { queue = is_queue, id = is_id, transfer = TEXT, cancel = function(
 parse.options = parser(are_options)
 parse.step = parser(is_step)
 parse.link = parser(function(link) return conforms(link, LINK) and link.queue and (link.id or link.transfer) end)
-parse.hold = parser(function(hold) return type(hold) == 'table' and is_text(hold.name) and is_text(hold.group) end)
+parse.hold = parser(function(hold)
+  return type(hold) == 'table' and is_text(hold.name) and is_text(hold.group) and is_text(hold.order or '')
+end)
 parse.orphans = parser(function(list)
   if type(list) ~= 'table' then return false end
   for _, orphan in pairs(list) do

@@ -296,4 +296,9 @@ function queue.flush(q)
   q.other_queues = nil
 end
 
+-- Lets a key expire in a number of ms, which may be infinite.
+function queue.expire(key, ms)
+  if ms == math.huge then redis.call('PERSIST', key) else redis.call('PEXPIRE', key, queue.digits(ms)) end
+end
+
 return queue

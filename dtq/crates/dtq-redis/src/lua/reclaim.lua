@@ -124,21 +124,37 @@ local function remove_old_consumers(stream, own_name)
   end
 end
 
+local function unlist(q, entry)
+  redis.call('XDEL', q.root .. 'dead', entry)
+  redis.call('XDEL', q.root .. 'unfinished_sagas', entry)
+end
+
 -- Removes a batch of expired dead letters from their lists. Returns whether more may be left.
+--
+--   dead_checked    string: the entry up to which all dead letters are kept longer than usual
+--   dead_expiries   sorted set: those of these entries that expire, by that time
 local function unlist_expired(q)
+  local expiries = q.root .. 'dead_expiries'
+  local late = redis.call('ZRANGEBYSCORE', expiries, '-inf', q.now, 'LIMIT', 0, queue.BATCH)
+  for _, entry in ipairs(late) do
+    unlist(q, entry)
+    redis.call('ZREM', expiries, entry)
+  end
+
   local checked = redis.call('GET', q.root .. 'dead_checked')
   local newest = queue.digits(math.max(0, q.now - tasks.DEAD_LETTER_RETENTION))
   local oldest = checked and '(' .. checked or '-'
   local entries = redis.call('XRANGE', q.root .. 'dead', oldest, newest, 'COUNT', queue.BATCH)
   for _, entry in ipairs(entries) do
-    if tasks.is_lasting(q, entry[2][2]) then
+    local left = tasks.time_left(q, entry[2][2])
+    if left > 0 then
       redis.call('SET', q.root .. 'dead_checked', entry[1])
+      if left < math.huge then redis.call('ZADD', expiries, queue.digits(q.now + left), entry[1]) end
     else
-      redis.call('XDEL', q.root .. 'dead', entry[1])
-      redis.call('XDEL', q.root .. 'unfinished_sagas', entry[1])
+      unlist(q, entry[1])
     end
   end
-  return #entries == queue.BATCH
+  return #entries == queue.BATCH or #late == queue.BATCH
 end
 
 -- Removes old dead letters, index entries and consumers, repairs stuck tasks, and sets the time of the next cleanup.

@@ -6,23 +6,28 @@ local queue = require('queue')
 local tasks = require('tasks')
 
 local DROPPED_OPTIONS = {
-  'idempotency_key', 'key_retention', 'unique_key', 'unique_period', 'payload_hash', 'ordered', 'on_failure', 'ttl',
-  'dead_letter',
+  'idempotency_key', 'key_retention', 'unique_key', 'unique_period', 'payload_hash', 'ordered', 'order', 'on_failure',
+  'ttl', 'dead_letter',
 }
 
 local refused = {}
+
+-- Stores a call as a dead letter with this error message.
+function refused.store(q, call, payload, options_text, message)
+  local options = tasks.decode(options_text)
+  for _, name in ipairs(DROPPED_OPTIONS) do options[name] = nil end
+  local task = create.reserve(q, tostring(call.priority), call.name, payload, options)
+  queue.event(q, 'queued', task.id, 1)
+  tasks.add_failure(q, task, 'permanent', message)
+  attempt.fail(q, task)
+end
 
 -- Keeps the call if `reply`, which is that of `create.enqueue`, ends with a conflict. Then returns the key's owner.
 function refused.keep(q, reply, call, payload, options_text)
   local owner = string.match(reply, '^%S+ (%S+) %S+$')
   if not owner then return nil end
-  local options = tasks.decode(options_text)
-  for _, name in ipairs(DROPPED_OPTIONS) do options[name] = nil end
-  local task = create.reserve(q, tostring(call.priority), call.name, payload, options)
-  queue.event(q, 'queued', task.id, 1)
-  tasks.add_failure(q, task, 'permanent', 'its key belongs to task ' .. queue.full_id(q, owner)
+  refused.store(q, call, payload, options_text, 'its key belongs to task ' .. queue.full_id(q, owner)
     .. ', which has other arguments or has not succeeded; requeue it to run it anyway')
-  attempt.fail(q, task)
   return owner
 end
 

@@ -147,6 +147,8 @@ end
 function reports.finish(q, task, retention)
   if retention == 0 then
     each(q, task, 'UNLINK')
+  elseif retention == math.huge then
+    each(q, task, 'PERSIST')
   else
     each(q, task, 'PEXPIRE', queue.digits(retention))
   end

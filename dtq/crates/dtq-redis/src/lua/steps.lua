@@ -130,6 +130,7 @@ end
 function steps.enqueue(q, name, call)
   local step = call.options.step
   local how = tasks.decode(call.how)
+  if how.refusal then return refused.store(workflows.queue(q, name), call, call.payload, call.text, how.refusal) end
   if not step then return create_detached(workflows.queue(q, name), call, how.detached) end
 
   if how.previous then

@@ -41,14 +41,15 @@
 --   suspect                                see suspects.lua
 --   ready                                  when the task became ready, if that is not the time in the entry's name
 --   enqueued                               when it was enqueued, if that is not the time in its id
---   max_attempts (0 for no limit), max_crashes, timeout, retention, dead_letter, ttl, workflow
+--   max_attempts (0 for no limit), max_crashes, timeout, retention, dead_letter, ttl, workflow, keeps_record
 --   crashes                                how many attempts were lost with their worker
 --   priority                               replaces the one in the id, after a merged call or a change
 --   ttl_from                               when `ttl` began, if at a merged call or at the insert into an outbox
 --   requeued                               `[times, attempts before, time]`
 --   group                                  see limits.lua
 --   schedule                               the schedule whose later runs supersede its retries and cover its period
---   ordered                                see order.lua
+--   ordered, order, position               see order.lua
+--   submitter                              see `NewTask::submitter`
 --   on_failure                             see on_failure.lua
 --   meta                                   the metadata: an object of strings
 --   step, was_step                         see workflows.lua; `was_step`: its step before it was requeued
@@ -278,17 +279,24 @@ function tasks.is_pruned(task)
   return task.ended and task.status ~= 'dead_lettered' and string.find(task.payload, '^"pruned:%x+"$') ~= nil
 end
 
--- Returns whether a task has the arguments of a call, or had them before it was pruned. `options`: those of the call. A
--- damaged record may have had any arguments.
-function tasks.has_payload(task, payload, options)
+-- Returns whether a task has the arguments of a call, or had them before it was pruned. `options`: those of the call.
+-- `other_hashes`: see `PayloadHashes::others`; may be nil. A damaged record may have had any arguments.
+function tasks.has_payload(task, payload, options, other_hashes)
   if task.record.damaged then return true end
-  -- A workflow may have continued as new, and only its hash still stands for its call.
-  local may_have_continued = task.options.payload_hash and tasks.is_started_workflow(task)
-  if task.payload == payload and not may_have_continued then return true end
-  return options.payload_hash ~= nil and options.payload_hash == task.options.payload_hash
+  local hash = task.options.payload_hash
+  if not hash then return task.payload == payload end
+  for _, other in ipairs(other_hashes or {}) do
+    if other == hash then return true end
+  end
+  return options.payload_hash == hash
 end
 
--- Returns whether a payload has secrets, which its hash ignores.
+-- Returns the submitter of a task, or nil. Up to format 3, only its key has it.
+function tasks.submitter(task)
+  return task.options.submitter or string.match(task.options.idempotency_key or '', '^dtq%-submitter:([^:]*):')
+end
+
+-- Returns whether a payload has secrets, which the hash of a call that merges ignores.
 function tasks.has_secrets(payload)
   return (string.find(payload, '{"$secret":"', 1, true) or string.find(payload, ',"$secret":"', 1, true)) ~= nil
 end
@@ -441,27 +449,26 @@ function tasks.is_kept_step(task, status)
   return tasks.is_started_workflow(task)
 end
 
--- The retention of a dead letter that does not expire, in ms: more than 2,000 years.
-local LASTING = 2 ^ 46
-
 -- Returns whether a task is a workflow that may not have finished its cleanups, judging by its latest failure.
 function tasks.may_owe_cleanups(task)
   local kind = tasks.is_started_workflow(task) and tasks.last_failure(task)
   return kind == 'cleanup' or kind == 'unknown_task'
 end
 
--- Returns whether the dead letter with this id does not expire. It does not read the record.
-function tasks.is_lasting(q, id)
-  return redis.call('PTTL', q.root .. 'done:' .. (id or '')) > LASTING / 2
+-- Returns for how many more ms the record of the dead letter with this id is kept: 0 if it is gone, or infinity.
+function tasks.time_left(q, id)
+  local left = redis.call('PTTL', q.root .. 'done:' .. (id or ''))
+  return left == -1 and math.huge or math.max(0, left)
 end
 
--- Returns for how many ms the record of a task is kept after it has ended with a status.
+-- Returns for how many ms the record of a task is kept after it has ended with a status. That is infinite for a dead
+-- letter that holds its group or may owe a cleanup.
 function tasks.retention(task, status)
+  local own = task.options.retention or tasks.RETENTION
   if status == 'dead_lettered' then
     local is_needed = task.options.ordered == 'hold' or tasks.may_owe_cleanups(task)
-    return is_needed and not task.record.discarded and LASTING or tasks.DEAD_LETTER_RETENTION
+    return is_needed and not task.record.discarded and math.huge or math.max(own, tasks.DEAD_LETTER_RETENTION)
   end
-  local own = task.options.retention or tasks.RETENTION
   if tasks.is_kept_step(task, status) then return math.max(own, tasks.DEAD_LETTER_RETENTION) end
   return own
 end
@@ -635,6 +642,7 @@ function tasks.describe(task, failures)
     status = task.status, name = task.name, options = task.options, failures = failures, since = since,
     due = record.due, started = record.started, ended = record.ended, discarded = record.discarded,
     worker = record.worker, cancel = record.cancel, suspended = task.status == 'waiting' and record.suspended or nil,
+    submitter = tasks.submitter(task),
     is_started_workflow = tasks.is_started_workflow(task) or nil,
     wants_dead_letter = flags.has(task, flags.WANTS_DEAD_LETTER) or nil,
     has_waiters = flags.has(task, flags.WAITERS) or nil,
@@ -674,8 +682,8 @@ end
 -- `retention`: in ms, more than 0. `is_sorted`: the ids are in order.
 function tasks.store_finished(q, fields, retention, is_sorted)
   if retention ~= tasks.RETENTION then
-    local expiry = queue.digits(retention)
-    for i = 1, #fields, 2 do redis.call('SET', q.root .. 'done:' .. fields[i], fields[i + 1], 'PX', expiry) end
+    local expiry = retention < math.huge and { 'PX', queue.digits(retention) } or {}
+    for i = 1, #fields, 2 do redis.call('SET', q.root .. 'done:' .. fields[i], fields[i + 1], unpack(expiry)) end
     return
   end
 

@@ -5,6 +5,7 @@
 --   flow:<id>       hash:
 --                     writes, wakes, signals   the counters of `History`
 --                     handled                  how many signals were read
+--                     awaited                  JSON, see `AdvanceRequest::awaited_signals`
 --                     last_write               a digest of the latest write
 --                     generation               how often the history was replaced
 --                     bytes                    the size of the history, without what programs before format 3 wrote

@@ -1,18 +1,17 @@
 //! Stores new tasks.
 
 use std::borrow::Cow;
-use std::sync::Mutex;
 
 use dtq_core::internal::lock;
 use dtq_core::store::remote::Request;
 use dtq_core::store::remote::batches::{self, Batch, Item};
+use dtq_core::store::remote::senders::repeat_once;
 use dtq_core::store::{EnqueueOutcome, QueueFull, Refusal, Result, StoreError};
 use dtq_core::types::{NewTask, QueueName};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use redis::Cmd;
 use serde_json::json;
-use uuid::Uuid;
 
 use crate::connection::errors::is_out_of_memory;
 use crate::library::LIBRARY;
@@ -21,36 +20,6 @@ use crate::{RedisStore, reply, task_format};
 const OPERATION: &str = "enqueue";
 /// The maximum number of concurrent calls.
 const CONCURRENT_CALLS: usize = 4;
-
-/// Numbers the calls, so that the server detects a repeated one. A sender has at most one call in progress.
-#[derive(Debug)]
-pub(super) struct Sender {
-    name: String,
-    calls: u64,
-}
-
-/// Senders without a call in progress.
-#[derive(Debug, Default)]
-pub(crate) struct Senders(Mutex<Vec<Sender>>);
-
-impl Senders {
-    fn take(&self) -> Sender {
-        let idle = lock(&self.0).pop();
-        idle.unwrap_or_else(|| Sender { name: Uuid::new_v4().simple().to_string(), calls: 0 })
-    }
-
-    fn release(&self, sender: Sender) {
-        lock(&self.0).push(sender);
-    }
-}
-
-/// Repeats a call once on a new connection if its connection broke. The call must be safe to apply twice.
-pub(super) async fn repeat_once<T, F: Future<Output = Result<T>>>(call: impl Fn() -> F) -> Result<T> {
-    match call().await {
-        Err(StoreError::Unreachable { sent: true, .. }) => call().await.map_err(StoreError::after_partial_success),
-        reply => reply,
-    }
-}
 
 pub(super) async fn enqueue(store: &RedisStore, tasks: Vec<NewTask>) -> Result<Vec<EnqueueOutcome>> {
     let items = tasks.iter().enumerate();
@@ -126,11 +95,9 @@ async fn has_had_tasks(store: &RedisStore, queue: &QueueName) -> Result<bool> {
 }
 
 async fn send(store: &RedisStore, tasks: &[NewTask], call: &Batch<'_>) -> Result<Vec<(usize, EnqueueOutcome)>> {
-    // After an error the sender is not reused, because the server may still receive its call.
-    let mut sender = store.senders.take();
-    sender.calls += 1;
+    let sender = store.senders.take();
     let mut command = LIBRARY.enqueue.call_with(&store.keys.root(call.queue), call.bytes);
-    command.arg(store.router.options().event_log_size).arg(&sender.name).arg(sender.calls);
+    command.arg(store.router.options().event_log_size).arg(&sender.name).arg(sender.call);
     write_runs(&mut command, call.items.iter().map(|&index| &tasks[index]));
 
     let answer = repeat_once(|| store.replicated.call(OPERATION, &LIBRARY.enqueue, &command)).await?;

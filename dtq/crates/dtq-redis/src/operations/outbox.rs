@@ -2,6 +2,7 @@
 
 use async_trait::async_trait;
 use dtq_core::store::remote::batches::{self, Batch, Item};
+use dtq_core::store::remote::senders::repeat_once;
 use dtq_core::store::remote::{Fields, Request, millis};
 use dtq_core::store::{
     OutboxRow, OutboxStore, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, RelayOutcome, Result, StoreError,
@@ -28,7 +29,7 @@ impl OutboxStore for RedisStore {
     async fn release_receipts(&self, queue: &QueueName, tokens: Vec<String>) -> Result<()> {
         let fields = json!({ "tokens": tokens, "retention": millis(RELEASED_RECEIPT_RETENTION) });
         let request = Request::in_queue("release_receipts", queue).with(fields);
-        enqueue::repeat_once(|| self.call(&request)).await.map(drop)
+        repeat_once(|| self.call(&request)).await.map(drop)
     }
 
     async fn identity(&self, proposed: Option<&str>) -> Result<Option<String>> {

@@ -36,6 +36,7 @@ impl StepStore for RedisStore {
             "handled_signals": advance.handled_signals,
             "closes_after": advance.closes_after,
             "has_unreadable_signals": advance.has_unreadable_signals,
+            "awaited_signals": advance.awaited_signals,
             "unless_cancelled": advance.unless_cancelled,
             "milestone": advance.milestone,
             "entry": request.attach(encode_entry(&HistoryEntry::Worker(advance.entry))),

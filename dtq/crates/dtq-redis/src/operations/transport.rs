@@ -3,6 +3,7 @@
 
 use async_trait::async_trait;
 use dtq_core::internal::lock;
+use dtq_core::store::remote::senders::repeat_once;
 use dtq_core::store::remote::{Reply, Request, Transport};
 use dtq_core::store::{DEFAULT_RETENTION_SIZE, Result};
 use dtq_core::types::{Lease, NewTask, QueueName};
@@ -21,7 +22,7 @@ impl Transport for RedisStore {
             enqueue::index_queue(self, queue).await?;
         }
         let reply = if request.is_replicated {
-            enqueue::repeat_once(|| protocol::send(&self.replicated, &self.keys, &request)).await?
+            repeat_once(|| protocol::send(&self.replicated, &self.keys, &request)).await?
         } else {
             self.call(&request).await?
         };
@@ -45,8 +46,8 @@ impl Transport for RedisStore {
         json!({ "priority": task.priority.level(), "name": task.task, "options": task_format::options(task) })
     }
 
-    fn fingerprint(&self, payload: &[u8]) -> Value {
-        json!({ "payload_hash": task_format::payload_hash(payload) })
+    fn fingerprint(&self, _: &[u8], hash: u64) -> Value {
+        json!({ "payload_hash": task_format::hash_text(hash) })
     }
 
     /// Returns 10% of the memory limit of the queue's server, or 1% if more than 80% is in use.

@@ -13,7 +13,7 @@ use dtq_core::store::{
     ActionOutcome, ActionRequest, ChangeRefusal, CheckedChanges, ListOrder, RequeueFrom, RequeueMode, StoreError,
     Target, TaskAction, TaskQuery,
 };
-use dtq_core::types::{Status, TaskId, TaskSummary, Timestamp};
+use dtq_core::types::{OnDeadLetter, Status, TaskId, TaskSummary, Timestamp};
 use serde::Deserialize;
 use tokio::time::Instant;
 
@@ -23,6 +23,7 @@ use super::scan::Scan;
 use super::tasks::Tasks;
 use crate::client::Client;
 use crate::client::changes::InvalidChanges;
+use crate::registry::linked;
 
 /// How many tasks an action reads at once.
 const PAGE_SIZE: usize = 512;
@@ -89,7 +90,7 @@ impl Action {
             Self::RunNow => TaskAction::RunNow,
             Self::Change(changes) => TaskAction::Change(changes),
             Self::Requeue => TaskAction::requeue(RequeueFrom::Unsuccessful),
-            Self::DropSignals => TaskAction::DropSignals,
+            Self::DropSignals => TaskAction::DropSignals(None),
             Self::Discard => TaskAction::Discard,
             Self::Purge => TaskAction::Purge,
             Self::PurgeBacklog => TaskAction::PurgeBacklog { statuses: Vec::new() },
@@ -352,6 +353,12 @@ impl BulkAction {
     ) -> Result<(BulkReport, Option<String>), StoreError> {
         let started = Instant::now();
         let mut report = BulkReport::default();
+        let ordered =
+            if self.action == Action::Requeue { ordered_names(&self.tasks.client).await } else { HashSet::new() };
+        let is_ordered = |task: &TaskSummary| ordered.contains(&task.task);
+        if after.is_none() && !ordered.is_empty() {
+            self.apply_in_order(is_ordered, reason, &mut report).await?;
+        }
         let (mut passes, after) = match after {
             Some(cursor) => Passes::split_off(cursor).ok_or_else(|| StoreError::InvalidCursor(cursor.to_owned()))?,
             None => (Passes::new(self.needs_repeating()), None),
@@ -359,7 +366,8 @@ impl BulkAction {
 
         let mut scan = self.scan().await?.resume(after)?;
         loop {
-            let tasks = self.next_page(&mut scan).await?.unwrap_or_default();
+            let mut tasks = self.next_page(&mut scan).await?.unwrap_or_default();
+            tasks.retain(|task| !is_ordered(task));
             let need_force_before = report.need_force;
             let skipped_before = report.skipped;
             let skip_reasons_before = report.skip_reasons.clone();
@@ -389,6 +397,26 @@ impl BulkAction {
                 return Ok((report, Some(format!("{passes} {}", scan.cursor().unwrap_or_default()))));
             }
         }
+    }
+
+    /// Applies the action to some of the tasks, in the order of their calls. A listing is in the order of their ends,
+    /// and has one status at a time.
+    async fn apply_in_order(
+        &self,
+        is_included: impl Fn(&TaskSummary) -> bool,
+        reason: &str,
+        report: &mut BulkReport,
+    ) -> Result<(), StoreError> {
+        let (mut scan, mut tasks) = (self.scan().await?, Vec::new());
+        while let Some(page) = self.next_page(&mut scan).await? {
+            tasks.extend(page.into_iter().filter(&is_included));
+        }
+        tasks.sort_by(|one, other| (one.id.queue(), &one.id).cmp(&(other.id.queue(), &other.id)));
+        let alike = tasks.chunk_by(|one, other| one.status == other.status && one.id.queue() == other.id.queue());
+        for page in Vec::from_iter(alike.flat_map(|alike| alike.chunks(PAGE_SIZE))) {
+            self.apply(page.to_vec(), reason, report).await?;
+        }
+        Ok(())
     }
 
     /// Returns true if workers can move a task from a status that is read later to one that was already read.
@@ -492,6 +520,7 @@ impl BulkAction {
                 TaskAction::Requeue {
                     from,
                     payload: None,
+                    payload_hash: None,
                     mode: RequeueMode::Continue,
                     force: self.tasks.forces_requeue,
                 }
@@ -621,21 +650,33 @@ async fn store_time(tasks: &Tasks) -> Result<Timestamp, StoreError> {
     }
 }
 
+/// The options of a stored definition that a bulk action depends on.
+#[derive(Deserialize)]
+struct Options {
+    batch: bool,
+    ordered: Option<OnDeadLetter>,
+}
+
 /// Returns the names of the tasks that have the `batch` option.
 async fn batch_task_names(client: &Client) -> HashSet<String> {
-    #[derive(Deserialize)]
-    struct Definition {
-        batch: bool,
-    }
+    stored_names(client, |options| options.batch).await
+}
 
-    // On a cluster, the definitions are on another node, whose outage must not prevent the purge of this queue.
+/// Returns the names of the tasks that have the `ordered` option, in a worker or in this program.
+async fn ordered_names(client: &Client) -> HashSet<String> {
+    let mut names = stored_names(client, |options| options.ordered.is_some()).await;
+    names.extend(linked::definitions().filter(|def| def.ordered.is_some()).map(|def| def.name.to_owned()));
+    names
+}
+
+async fn stored_names(client: &Client, is_included: fn(Options) -> bool) -> HashSet<String> {
+    // On a cluster, the definitions are on another node, whose outage must not prevent an action on this queue.
     let definitions = client.store().definitions(None).await.unwrap_or_else(|error| {
-        tracing::warn!(%error,
-            "the task definitions cannot be read; tasks that wait for their batch are not cancelled");
+        tracing::warn!(%error, "the task definitions cannot be read; batches and ordered groups get no special care");
         Default::default()
     });
-    let is_batch = |json: &str| serde_json::from_str(json).is_ok_and(|definition: Definition| definition.batch);
-    definitions.into_iter().filter(|(_, json)| is_batch(json)).map(|(name, _)| name).collect()
+    let definitions = definitions.into_iter().filter(|(_, json)| serde_json::from_str(json).is_ok_and(is_included));
+    definitions.map(|(name, _)| name).collect()
 }
 
 /// Decides whether a task matched a filter when a bulk action began. Without this, an action would also reach tasks

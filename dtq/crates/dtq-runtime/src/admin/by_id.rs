@@ -180,21 +180,27 @@ impl Requeue {
         for same in payloads.chunk_by(|one, other| one == other) {
             let start = outcomes.len();
             let ids = &self.ids[start..start + same.len()];
-            let payload = same[0].clone();
-            let action = TaskAction::Requeue { from: self.from, payload, mode, force: self.force };
+            let (payload, payload_hash) = same[0].clone().unzip();
+            let action = TaskAction::Requeue {
+                from: self.from,
+                payload,
+                payload_hash: payload_hash.flatten(),
+                mode,
+                force: self.force,
+            };
             outcomes.extend(self.client.act_on_ids(ids, &action, &reason).await?);
         }
         Ok(outcomes)
     }
 
-    /// Checks the new arguments, and returns the new payload of each task.
-    async fn payloads(&self) -> Result<Vec<Option<Bytes>>, RequeueError> {
+    /// Checks the new arguments, and returns the new payload of each task, with its hash if it has a key.
+    async fn payloads(&self) -> Result<Vec<Option<(Bytes, Option<u64>)>>, RequeueError> {
         let Some(edited) = &self.payload else { return Ok(vec![None; self.ids.len()]) };
         self.client.check_arguments(edited)?;
 
         let mut payloads = Vec::with_capacity(self.ids.len());
         for id in &self.ids {
-            let mut payload = edited.clone();
+            let (mut payload, mut hash) = (edited.clone(), None);
             if let Some(task) = self.client.get(id).await? {
                 let definition = match self.function(&task.task) {
                     Some(function) => Definition::of(function.signature()),
@@ -203,8 +209,11 @@ impl Requeue {
                 payload = edited_arguments::merge_secrets(&self.client, &definition, &task.payload, edited)
                     .map_err(|detail| RequeueError::InvalidArguments { id: id.clone(), detail })?;
                 self.client.with_secrets(|| key_arguments::check_unchanged(&definition, &task, &payload))?;
+                if task.idempotency_key.or(task.unique_key).is_some() {
+                    hash = Some(self.client.with_secrets(|| definition.comparison().hashes_of(&payload)).own);
+                }
             }
-            payloads.push(Some(payload));
+            payloads.push(Some((payload, hash)));
         }
         Ok(payloads)
     }
@@ -325,7 +334,21 @@ impl Client {
         workflow: &TaskId,
         reason: impl Into<String>,
     ) -> Result<ActionOutcome, StoreError> {
-        self.act_on(workflow, TaskAction::DropSignals, reason).await
+        self.act_on(workflow, TaskAction::DropSignals(None), reason).await
+    }
+
+    /// Drops the unread signals with this name of an unfinished [workflow](crate::Flow), such as misspelled ones. The
+    /// next worker that resumes the workflow removes those that were sent before this call.
+    ///
+    /// # Errors
+    /// Returns a [`StoreError`] if the store fails.
+    pub async fn drop_signals(
+        &self,
+        workflow: &TaskId,
+        name: impl Into<String>,
+        reason: impl Into<String>,
+    ) -> Result<ActionOutcome, StoreError> {
+        self.act_on(workflow, TaskAction::DropSignals(Some(name.into())), reason).await
     }
 
     /// Removes a dead letter from the list of dead letters. The record is kept until the retention of the dead letter
@@ -382,6 +405,12 @@ impl Client {
     ) -> Result<Vec<ActionOutcome>, StoreError> {
         let mut outcomes = vec![ActionOutcome::NotFound; ids.len()];
         let mut indexes: Vec<usize> = (0..ids.len()).collect();
+        // An ordered group keeps its order only if its oldest task comes back first, and its newest one leaves first.
+        match action {
+            TaskAction::Requeue { .. } => indexes.sort_by_key(|&index| &ids[index]),
+            TaskAction::Cancel { .. } => indexes.sort_by_key(|&index| std::cmp::Reverse(&ids[index])),
+            _ => {}
+        }
         indexes.sort_by_key(|&index| ids[index].queue());
         for indexes in indexes.chunk_by(|&a, &b| ids[a].queue() == ids[b].queue()) {
             let first = &ids[indexes[0]];

@@ -1,7 +1,8 @@
 //! Calls of a task by its name, with arguments as JSON: from the command line, the HTTP API and outbox rows.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
-use dtq_core::build;
 use dtq_core::internal::sorted_distinct;
 use dtq_core::types::{NewTask, stored_secrets};
 
@@ -86,8 +87,15 @@ impl Definition {
             Some(own) => client.with_secrets(|| own.keys(&payload)).map_err(PayloadError::Undecodable)?,
             None => Keys::default(),
         };
-        let task = build!(NewTask { payload, ..overrides.resolve(self.defaults(&name))? });
-        let task = overrides.add_keys(task, built, self.unique_mode);
+        let (defaults, comparison) = (self.defaults(&name), self.comparison());
+        let keep = defaults.idempotency_keep;
+        let mut task = overrides.add_keys(overrides.resolve(defaults)?, built, self.unique_mode, keep);
+        // Even a call without a key needs them, because the HTTP API may give it one.
+        task.hashes = client.with_secrets(|| comparison.hashes(&task, &payload));
+        task.payload = match comparison.without_defaults(&payload) {
+            Cow::Owned(shorter) => shorter.into(),
+            Cow::Borrowed(_) => payload,
+        };
 
         // In the order of `templates`.
         let missing = [task.idempotency.is_none(), task.unique.is_none(), task.group.is_none()];
@@ -97,6 +105,11 @@ impl Definition {
             }
         }
         Ok(task)
+    }
+
+    /// Returns true if its attribute builds an idempotency key from the arguments.
+    pub const fn has_idempotency_key(&self) -> bool {
+        self.idempotency_key.is_some()
     }
 
     /// Checks the call of a schedule, and returns its task. It can have a group but no other key.

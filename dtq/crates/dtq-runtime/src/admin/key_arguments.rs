@@ -95,6 +95,9 @@ impl Signature {
             parts.push(("ordered group", of_group, &task.group, group));
         }
         let mut changes = Vec::new();
+        if task.order.is_some() && self.def.ordered.is_some() && task.order != self.def.order_name() {
+            changes.push(KeyChange { kind: "name of its order", is_certain: true });
+        }
         for (kind, template, stored, new) in parts {
             if stored.is_none() || *stored == new {
                 continue;

@@ -8,6 +8,7 @@ use std::collections::HashSet;
 use dtq_core::internal::boxed;
 use dtq_core::store::{
     ActionOutcome, ActionRequest, RequeueFrom, RequeueMode, ScheduleQuery, Store, StoreError, Target, TaskAction,
+    UNREAD_SIGNAL,
 };
 use dtq_core::types::{ErrorKind, Metadata, Record, TaskId, TaskSummary};
 use futures_util::future::try_join_all;
@@ -23,6 +24,9 @@ const SUPERSEDED_SAGA: &str = "a later call has superseded it, so it cannot go f
 
 const HAS_LATER_RUN: &str = "a later run of its schedule covers its period, which would be processed twice, so it can \
                              be discarded";
+
+const IS_SIGNAL: &str = "it is a signal that its workflow never read, and no function can run it; act on it if it \
+                         still matters, then discard it";
 
 /// Applies an action, and returns the outcome for each target.
 ///
@@ -63,7 +67,8 @@ pub(super) async fn act(
 
 /// Returns true if a summary proves that its task needs no check. A task with a key may be shared with a workflow.
 fn is_ordinary(task: &TaskSummary) -> bool {
-    !task.is_step && task.key().is_none() && !task.policy.workflow && task.metadata.get(Metadata::SCHEDULE).is_none()
+    let is_run = task.metadata.get(Metadata::SCHEDULE).is_some();
+    !task.is_step && task.key().is_none() && !task.policy.workflow && !is_run && task.task != UNREAD_SIGNAL
 }
 
 enum Decision {
@@ -89,6 +94,9 @@ async fn decide(
     };
     if !task.status.is_terminal() {
         return Ok(Decision::Refuse(ActionOutcome::InvalidStatus(task.status)));
+    }
+    if task.task == UNREAD_SIGNAL {
+        return Ok(Decision::Refuse(ActionOutcome::CannotContinue(IS_SIGNAL.to_owned())));
     }
     // A saga that still has something to undo must be able to do that.
     let goes_forward = mode.goes_forward() && !has_failed_cleanup(&task);

@@ -17,6 +17,7 @@ use super::request::{Reply, Request, enqueue, handles, into_handle, into_handles
 use super::{Client, Encoder, EnqueueError, Handle, current, replies};
 use crate::context::{self, Context};
 use crate::task::arguments::Fields;
+use crate::task::comparison::Comparison;
 use crate::task::config::Config;
 use crate::task::definition::{Task, TaskDef};
 use crate::task::erased::{ArgumentList, Arguments};
@@ -50,7 +51,8 @@ impl Options {
         let payload = args.append_to(Vec::with_capacity(Fields::CAPACITY), limit);
         let payload = payload.map_err(|error| unencodable(self.def, &error, limit))?;
         let keys = args.keys(Some(payload.as_slice()));
-        Ok(self.with_keys(build!(NewTask { payload: payload.into(), ..template }), keys))
+        let task = self.with_keys(template, keys, &payload);
+        Ok(build!(NewTask { payload: payload.into(), ..task }))
     }
 
     /// Returns the tasks of many calls. They share the options, and their arguments share buffers.
@@ -67,7 +69,7 @@ impl Options {
             let args = calls.at(index);
             let added = payloads.add(args, limit);
             let payload = added.map_err(|error| unencodable(self.def, &error, limit).of_many(index, count))?;
-            tasks.push(self.with_keys(template.clone(), args.keys(Some(payload))));
+            tasks.push(self.with_keys(template.clone(), args.keys(Some(payload)), payload));
             if payloads.is_buffer_full() {
                 payloads.assign_to(&mut tasks);
             }
@@ -91,8 +93,13 @@ impl Options {
         Ok(task)
     }
 
-    fn with_keys(&self, task: NewTask, built: Keys) -> NewTask {
-        self.overrides.add_keys(task, built, self.def.unique_mode)
+    fn with_keys(&self, task: NewTask, built: Keys, payload: &[u8]) -> NewTask {
+        let keep = self.def.idempotency_key.and(Some(self.def.idempotency_keep));
+        let mut task = self.overrides.add_keys(task, built, self.def.unique_mode, keep);
+        if task.has_keys() {
+            task.hashes = Comparison::of(self.def.argument_types).hashes(&task, payload);
+        }
+        task
     }
 
     fn tasks_of(&self, calls: OneOrMany<'_>, limit: usize) -> Result<Vec<NewTask>, EnqueueError> {
@@ -225,7 +232,7 @@ macro_rules! option_methods {
         }
 
         /// Sets how long the record and the result are kept after the task finishes. The default is one hour, and zero
-        /// keeps nothing. It does not apply to a dead letter.
+        /// keeps nothing. A dead letter is kept for at least 30 days. A record whose retention was set is never pruned.
         ///
         /// It must not be shorter than the time for which the task's idempotency key is remembered.
         pub fn retention(mut self, retention: Duration) -> Self {
@@ -262,8 +269,8 @@ macro_rules! option_methods {
 
         /// Sets the idempotency key, so that repeating the call does not create a second task.
         ///
-        /// While the key's task is unfinished, a repeated call fails with [`EnqueueError::InProgress`]. After its
-        /// success, the call returns a handle to it, for 24 hours by default. Any other call with the key fails with
+        /// The same call again returns a handle to the key's task: while that is unfinished, and after its success for
+        /// the task's `keep`, 24 hours by default. Any other call with the key fails with
         /// [`EnqueueError::OtherArguments`] or [`EnqueueError::NotSucceeded`].
         ///
         /// Pass a string of 1 to 512 bytes, or an [`Idempotency`] to change that time. Keys are scoped to the queue and
@@ -271,6 +278,17 @@ macro_rules! option_methods {
         /// `aliases`.
         pub fn idempotency_key(mut self, key: impl Into<Idempotency>) -> Self {
             self.options.overrides.keys.idempotency = Some(key.into());
+            self
+        }
+
+        /// Lets the call take its idempotency key from a task that has failed, expired or been cancelled, as for a
+        /// second card after a decline. The arguments may differ.
+        ///
+        /// The old task keeps its record, and its dead letter is discarded, unless it is a saga that may have something
+        /// left to undo. If the key's task is unfinished or has succeeded, this option changes nothing. So the call is
+        /// still safe to repeat, but each repetition after a failure runs again.
+        pub fn replace_failed(mut self) -> Self {
+            self.options.overrides.replaces_failed = true;
             self
         }
 
@@ -345,12 +363,8 @@ macro_rules! option_methods {
 ///         .delay(Duration::from_secs(86_400))
 ///         .max_attempts(3)
 ///         .idempotency_key(format!("reminder-{user}"));
-///     match call.await {
-///         Ok(handle) => Ok(handle.id().clone()),
-///         // An earlier call with this key has already created the task.
-///         Err(EnqueueError::InProgress { id, .. }) => Ok(id),
-///         Err(error) => Err(error),
-///     }
+///     // If an earlier call has created the task, this is its handle.
+///     Ok(call.await?.id().clone())
 /// }
 /// ```
 ///
@@ -361,8 +375,7 @@ macro_rules! option_methods {
 ///   has been stored, and enqueuing it again creates a duplicate unless it has an [idempotency
 ///   key](Call::idempotency_key).
 /// - [`QueueFull`](EnqueueError::QueueFull) if the queue has reached its depth limit.
-/// - [`InProgress`](EnqueueError::InProgress) if the same call has an unfinished task, and
-///   [`OtherArguments`](EnqueueError::OtherArguments), [`NotSucceeded`](EnqueueError::NotSucceeded) or
+/// - [`OtherArguments`](EnqueueError::OtherArguments), [`NotSucceeded`](EnqueueError::NotSucceeded) or
 ///   [`BeingCancelled`](EnqueueError::BeingCancelled) if the task with its key will not do its work.
 /// - Another variant if the call is invalid, for example because it exceeds the [`ClientLimits`](crate::ClientLimits).
 ///   Nothing was sent.
@@ -477,7 +490,7 @@ impl<T: Task> CallMany<T> {
     ///
     /// # Errors
     /// The outer error means that a call is invalid and nothing was sent, or that the store failed
-    /// ([`EnqueueError::Store`]). An inner error ([`EnqueueError::InProgress`] or
+    /// ([`EnqueueError::Store`]). An inner error ([`EnqueueError::OtherArguments`] or
     /// [`EnqueueError::QueueFull`]) concerns one call and does not affect the others.
     pub async fn enqueue_each(self) -> Result<Vec<Result<Handle<T::Output>, EnqueueError>>, EnqueueError> {
         let request = self.options.enqueue(OneOrMany::Many(&self.calls));

@@ -42,6 +42,7 @@ impl CurrentOptions {
         inherit(&mut policy.max_crashes, self.policy.max_crashes, own.max_crashes);
         inherit(&mut policy.ttl, self.policy.ttl, own.ttl);
         inherit(&mut policy.retention, self.policy.retention, own.retention);
+        inherit(&mut policy.keeps_record, self.policy.keeps_record, own.retention);
         inherit(&mut policy.dead_letter, self.policy.dead_letter, own.dead_letter);
         spec.on_failure = self.on_failure.clone().map(Arc::new);
     }

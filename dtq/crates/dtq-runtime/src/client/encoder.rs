@@ -80,3 +80,13 @@ impl Encoder {
         }
     }
 }
+
+impl super::Client {
+    pub(crate) fn encrypts_secrets(&self) -> bool {
+        self.encoder.key_ring.has_keys()
+    }
+
+    pub(crate) fn refuses_secrets(&self) -> bool {
+        self.encoder.key_ring.refuses_secrets()
+    }
+}

@@ -17,7 +17,7 @@ type Results = IntoIter<Result<Handle<Value>, EnqueueError>>;
 impl Client {
     /// Enqueues calls of different tasks together, and returns their handles.
     ///
-    /// The tasks of each queue are stored atomically: a crash or a broken connection stores all of them or none.
+    /// The tasks are stored atomically: a crash or a broken connection stores all of them or none.
     ///
     /// ```
     /// use dtq::prelude::*;
@@ -37,7 +37,7 @@ impl Client {
     ///
     /// # Errors
     /// Returns the same errors as awaiting a [`Call`]. If one call is invalid, nothing is sent. If a key or a full
-    /// queue rejects a task, the others are still stored. More than 128 tasks or 512 KiB of arguments are
+    /// queue rejects a task, the others are still stored. More than 128 tasks, 512 KiB of arguments or one queue are
     /// [invalid](EnqueueError::Invalid).
     pub async fn enqueue_all<C: Calls>(&self, calls: C) -> Result<C::Handles, EnqueueError> {
         let mut tasks = Vec::new();
@@ -52,6 +52,11 @@ impl Client {
 /// Rejects tasks that a store would split into several transitions.
 fn check_atomic(tasks: &[NewTask]) -> Result<(), EnqueueError> {
     let bytes: usize = tasks.iter().map(|task| task.payload.len()).sum();
+    if let Some([_, other]) = tasks.array_windows().find(|[one, other]| one.queue != other.queue) {
+        let rule = "only the tasks of one queue can be stored atomically: enqueue them in a database transaction or \
+                    from a workflow, or await each call with an idempotency key";
+        return Err(EnqueueError::Invalid { task: other.task.clone(), option: "enqueue_all", rule });
+    }
     match tasks {
         // A single task is stored atomically whatever its size.
         [_, .., last] if tasks.len() > BATCH || bytes > BATCH_BYTES => Err(EnqueueError::Invalid {

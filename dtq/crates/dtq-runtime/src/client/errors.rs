@@ -11,6 +11,8 @@ use dtq_core::types::{DatabaseError, ErrorKind, Failure, NameError, QueueName, S
 /// [`Store`](Self::Store), [`QueueFull`](Self::QueueFull) and the variants with the `id` of another task come from the
 /// store, and [`Database`](Self::Database) comes from the application's database. Every other variant means that the
 /// call is invalid and nothing was stored.
+///
+/// With the `axum` feature, a route can return it with `?`. The response has its [status](Self::status_code).
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum EnqueueError {
@@ -125,8 +127,8 @@ pub enum EnqueueError {
     },
     /// The task with this idempotency key has failed, expired or been cancelled. This call will not run.
     #[error(
-        "task {task:?}: the key {key:?} belongs to task {id}, which has ended as {status}; either run `requeue \
-         {id}`, with `--arguments` if they were wrong, or discard that task and give this call a new `idempotency_key`"
+        "task {task:?}: the key {key:?} belongs to task {id}, which has ended as {status}; to run this call in \
+         its place, set `replace_failed`, or run `requeue {id}` to repeat that task"
     )]
     #[non_exhaustive]
     NotSucceeded {
@@ -141,10 +143,11 @@ pub enum EnqueueError {
         /// True if that task also has other arguments. Always false for a call in a transaction.
         other_arguments: bool,
     },
-    /// The call would be [skipped](dtq_core::types::UniqueMode), but the workflow with its unique key is being
-    /// cancelled.
+    /// The task with this idempotency key is being cancelled. Or the call would be
+    /// [skipped](dtq_core::types::UniqueMode), but the workflow with its unique key is being cancelled.
     #[error(
-        "task {task:?}: the key {key:?} belongs to workflow {id}, which is being cancelled; try again when it has ended"
+        "task {task:?}: the key {key:?} belongs to task {id}, which is being cancelled; try again when it has ended, \
+         with `replace_failed` if that is an idempotency key"
     )]
     #[non_exhaustive]
     BeingCancelled {
@@ -152,22 +155,17 @@ pub enum EnqueueError {
         task: String,
         /// The key.
         key: String,
-        /// The workflow that has the key.
+        /// The task that has the key.
         id: TaskId,
     },
-    /// An earlier call with this idempotency key and the same arguments has created a task, which is not finished.
-    #[error(
-        "task {task:?}: the key {key:?} is in use by task {id}, which has not finished; if that is the task \
-         you want, treat this error as success, or else wait for it or use another key"
-    )]
+    /// The idempotency key belongs to a task of another caller. Only a submitter of the HTTP API gets this error.
+    #[error("task {task:?}: the key {key:?} belongs to a task of another caller")]
     #[non_exhaustive]
-    InProgress {
+    OtherCaller {
         /// The task that was to be enqueued.
         task: String,
         /// The key.
         key: String,
-        /// The task that is in progress.
-        id: TaskId,
     },
     /// The attempt that makes the call has no time left, see [`Context::deadline`](crate::Context::deadline).
     #[error("task {task:?}: the attempt that enqueues it has run out of time (Call::within)")]

@@ -54,6 +54,7 @@ pub struct Handle<T> {
     id: TaskId,
     created: bool,
     other_arguments: bool,
+    in_progress: bool,
     /// Whether the task is a workflow, if its call has shown that.
     pub(crate) is_workflow: Option<bool>,
     result: PhantomData<fn() -> T>,
@@ -61,7 +62,15 @@ pub struct Handle<T> {
 
 impl<T> Handle<T> {
     pub(super) fn new(client: Client, id: TaskId) -> Self {
-        Self { client, id, created: false, other_arguments: false, is_workflow: None, result: PhantomData }
+        Self {
+            client,
+            id,
+            created: false,
+            other_arguments: false,
+            in_progress: false,
+            is_workflow: None,
+            result: PhantomData,
+        }
     }
 
     /// Returns a handle to the task that a call has created.
@@ -70,17 +79,23 @@ impl<T> Handle<T> {
     }
 
     /// Returns a handle to the existing task that has a key of the call.
-    pub(crate) fn existing(client: Client, id: TaskId, other_arguments: bool) -> Self {
+    pub(crate) fn existing(client: Client, id: TaskId, other_arguments: bool, in_progress: bool) -> Self {
         if other_arguments {
             tracing::warn!(task = %id, "enqueue returned an existing task with different arguments");
         }
-        Self { other_arguments, ..Self::new(client, id) }
+        Self { other_arguments, in_progress, ..Self::new(client, id) }
+    }
+
+    /// Returns true if the call has found an unfinished task with its idempotency key.
+    #[doc(hidden)]
+    pub const fn was_in_progress(&self) -> bool {
+        self.in_progress
     }
 
     /// Changes the result type.
     pub(crate) fn of<U>(self) -> Handle<U> {
-        let Self { client, id, created, other_arguments, is_workflow, .. } = self;
-        Handle { client, id, created, other_arguments, is_workflow, result: PhantomData }
+        let Self { client, id, created, other_arguments, in_progress, is_workflow, .. } = self;
+        Handle { client, id, created, other_arguments, in_progress, is_workflow, result: PhantomData }
     }
 
     pub(crate) fn of_call(self, def: &TaskDef) -> Self {
@@ -375,13 +390,14 @@ impl<T: AwaitedHandle> Future for Handle<T> {
 
 impl<T> Clone for Handle<T> {
     fn clone(&self) -> Self {
-        let Self { client, id, created, other_arguments, .. } = self;
+        let Self { client, id, created, other_arguments, in_progress, .. } = self;
         Self {
             client: client.clone(),
             id: id.clone(),
             created: *created,
             is_workflow: self.is_workflow,
             other_arguments: *other_arguments,
+            in_progress: *in_progress,
             result: PhantomData,
         }
     }

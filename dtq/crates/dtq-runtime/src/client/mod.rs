@@ -372,7 +372,7 @@ impl Client {
     ///
     /// # Errors
     /// The outer error means that a task is invalid and nothing was sent, or that the store failed
-    /// ([`EnqueueError::Store`]). An inner error ([`EnqueueError::InProgress`] or
+    /// ([`EnqueueError::Store`]). An inner error ([`EnqueueError::OtherArguments`] or
     /// [`EnqueueError::QueueFull`]) concerns one task and does not affect the others.
     pub async fn enqueue_raw(
         &self,

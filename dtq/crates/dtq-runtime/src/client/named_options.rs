@@ -60,6 +60,8 @@ pub enum ValueKind {
     Time,
     /// True or false.
     Boolean,
+    /// True or false. On the command line it is true if it is given.
+    Flag,
     /// A text of 1 to 512 bytes.
     Key,
     /// One of the texts that the description lists.
@@ -201,10 +203,18 @@ const OPTIONS: &[NamedOption] = &[
     NamedOption::new(
         "idempotency_keep",
         ValueKind::Duration,
-        "How long the idempotency key is remembered; 24h by default",
+        "How long the idempotency key is remembered; by default as in the task's attribute, or 24h",
         set_keep,
     )
     .not_in_schedules(),
+    NamedOption::new(
+        "replace_failed",
+        ValueKind::Flag,
+        "Run the call in place of a task with its idempotency key that did not succeed",
+        |call, value| decode(value).map(|replaces| call.replaces_failed = replaces),
+    )
+    .not_in_schedules()
+    .open_to(Trust::Restricted),
     NamedOption::new("unique", ValueKind::Key, "A key that combines calls for the same work", |call, value| {
         set(&mut call.keys.unique, text(value)?)
     })
@@ -257,9 +267,8 @@ fn set_start(call: &mut Overrides, value: Value) -> Result<(), String> {
 }
 
 fn set_keep(call: &mut Overrides, value: Value) -> Result<(), String> {
-    let key = call.keys.idempotency.as_mut().ok_or("it needs the `idempotency_key` option")?;
-    key.keep = duration(&text(value)?)?;
-    Ok(())
+    let key = call.keys.idempotency.take().ok_or("it needs the `idempotency_key` option")?;
+    set(&mut call.keys.idempotency, key.keep(duration(&text(value)?)?))
 }
 
 fn set_attempts(call: &mut Overrides, value: Value) -> Result<(), String> {

@@ -5,7 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use dtq_core::build;
 use dtq_core::types::{
-    Delay, Limit, Metadata, NewTask, OwnOptions, Policy, Priority, QueueName, Unique, UniqueMode, attempt_limit,
+    Delay, Idempotency, Limit, Metadata, NewTask, OwnOptions, Policy, Priority, QueueName, Unique, UniqueMode,
+    attempt_limit,
 };
 
 use super::EnqueueError;
@@ -23,6 +24,8 @@ pub struct Overrides {
     pub delay: Delay,
     /// The keys that replace those built from the arguments.
     pub keys: Keys,
+    /// True if the call takes the idempotency key from a task that did not succeed.
+    pub(super) replaces_failed: bool,
     pub(crate) priority: Option<u8>,
     pub(crate) max_attempts: Option<u32>,
     pub(super) max_crashes: Option<u32>,
@@ -87,7 +90,13 @@ impl Overrides {
         if self.timeout.is_some() && task.is_batch {
             return Err(invalid("timeout", "the tasks of a batch share one timeout: set it in the task's attribute"));
         }
-        let keep = self.keys.idempotency.as_ref().map(|key| key.keep).or(task.idempotency_keep);
+        let keep = self.own_key(task.idempotency_keep).map(|key| key.keep).or(task.idempotency_keep);
+        if self.replaces_failed && keep.is_none() {
+            return Err(invalid(
+                "replace_failed",
+                "the call has no idempotency key, so it replaces nothing: set a key",
+            ));
+        }
         if self.retention.zip(keep).is_some_and(|(retention, keep)| retention < keep) {
             return Err(invalid(
                 "retention",
@@ -116,6 +125,8 @@ impl Overrides {
                 dead_letter: self.dead_letter.is_some(),
             }),
             ordered: task.ordered,
+            order: task.order,
+            replaces_failed: self.replaces_failed,
             is_limited: task.announces_limits && queue.as_str() == task.queue,
             on_failure: task.on_failure,
             metadata: self.metadata.clone(),
@@ -154,6 +165,7 @@ impl Overrides {
             // The worker applies the task's own timeout, so that a corrected one also reaches stored tasks.
             timeout: self.timeout.map(|timeout| timeout.bound().unwrap_or(Duration::ZERO)),
             retention: self.retention.unwrap_or(own.retention),
+            keeps_record: self.retention.is_some() || own.keeps_record,
             ttl: self.ttl.or(own.ttl),
             dead_letter: self.dead_letter.unwrap_or(own.dead_letter),
             workflow: own.workflow,
@@ -161,13 +173,18 @@ impl Overrides {
         if own.workflow { policy.for_workflow() } else { policy }
     }
 
+    /// Returns the call's own idempotency key. `keep` is that of the key in the task's attribute, if it has one.
+    fn own_key(&self, keep: Option<Duration>) -> Option<Idempotency> {
+        Some(self.keys.idempotency.clone()?.or_keep(keep.unwrap_or(Idempotency::DEFAULT_KEEP)))
+    }
+
     /// Gives a resolved task its keys. The call's own keys and mode replace the keys that were `built` from the
-    /// arguments, and the definition's `mode`.
-    pub(crate) fn add_keys(&self, mut task: NewTask, built: Keys, mode: UniqueMode) -> NewTask {
-        let Keys { idempotency, unique, group } = self.keys.clone();
-        task.unique = unique.or(built.unique).map(|key| Unique::new(key, self.unique_mode.unwrap_or(mode)));
-        task.group = group.or(built.group);
-        match idempotency.or(built.idempotency) {
+    /// arguments, and the definition's `mode`. `keep` is that of the definition's idempotency key.
+    pub(crate) fn add_keys(&self, mut task: NewTask, built: Keys, mode: UniqueMode, keep: Option<Duration>) -> NewTask {
+        let unique = self.keys.unique.clone().or(built.unique);
+        task.unique = unique.map(|key| Unique::new(key, self.unique_mode.unwrap_or(mode)));
+        task.group = self.keys.group.clone().or(built.group);
+        match self.own_key(keep).or(built.idempotency) {
             Some(key) => task.idempotent(key),
             None => task,
         }

@@ -1,6 +1,5 @@
 //! Turns the store's replies to an enqueue call into handles and errors.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use dtq_core::store::{EnqueueOutcome, KeyConflict, QueueFull, Refusal, StoreError};
@@ -24,7 +23,10 @@ impl Named {
         match conflict {
             KeyConflict::OtherArguments => EnqueueError::OtherArguments { task, key, id },
             KeyConflict::Ended(status) => EnqueueError::NotSucceeded { task, key, id, status, other_arguments },
-            KeyConflict::BeingCancelled => EnqueueError::BeingCancelled { task, key: unique_key, id },
+            KeyConflict::OtherCaller => EnqueueError::OtherCaller { task, key },
+            KeyConflict::BeingCancelled => {
+                EnqueueError::BeingCancelled { task, key: if key.is_empty() { unique_key } else { key }, id }
+            }
         }
     }
 }
@@ -55,16 +57,13 @@ pub(super) fn into_results(
     // Only a refusal needs the ids of the stored tasks.
     let refused = replies.iter().any(|reply| matches!(reply, EnqueueOutcome::Refused(_)));
     let stored: Arc<[TaskId]> = if refused { replies.iter().filter_map(stored).collect() } else { Arc::default() };
-    let known: HashSet<&TaskId> = stored.iter().collect();
     let named = |index: usize| -> Named { names.get(index).cloned().unwrap_or_default() };
     let is_caller = |id: &TaskId| current::get().is_some_and(|ctx| ctx.task_id() == id);
     let results = replies.into_iter().enumerate().map(|(index, reply)| match reply {
         _ if reply.key_owner().is_some_and(|(id, _)| is_caller(id)) => Err(own_key(named(index).task)),
         EnqueueOutcome::New(id) => Ok(Handle::created(client.clone(), id)),
-        EnqueueOutcome::Existing { id, other_arguments } => Ok(Handle::existing(client.clone(), id, other_arguments)),
-        // Two tasks of one call with the same idempotency key are one task, not an error.
-        EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments }) if known.contains(&id) => {
-            Ok(Handle::existing(client.clone(), id, other_arguments))
+        EnqueueOutcome::Existing { id, other_arguments, in_progress } => {
+            Ok(Handle::existing(client.clone(), id, other_arguments, in_progress))
         }
         EnqueueOutcome::Refused(refusal) => Err(error(client, refusal, named(index), &stored)),
     });
@@ -81,7 +80,6 @@ fn stored(reply: &EnqueueOutcome) -> Option<TaskId> {
 fn error(client: &Client, refusal: Refusal, named: Named, stored: &Arc<[TaskId]>) -> EnqueueError {
     match refusal {
         Refusal::Key { id, conflict, other_arguments } => named.conflict(id, conflict, other_arguments),
-        Refusal::InProgress { id, .. } => EnqueueError::InProgress { task: named.task, key: named.idempotency_key, id },
         Refusal::Full(QueueFull { queue, depth, limit }) => {
             EnqueueError::QueueFull { queue, depth, limit, enqueued: stored.clone() }
         }

@@ -95,9 +95,7 @@ impl Scope {
             Self::Queue => ("", &[][..]),
         };
         let stored = |name: &str| format!("{KEY_PREFIX}{name}/{key}");
-        // A result that was stored without a scope counts for every function, until it expires.
-        let unscoped = (!key.starts_with(KEY_PREFIX)).then(|| key.to_owned());
-        let aliases = aliases.iter().copied().map(stored).chain(unscoped).collect();
+        let aliases = aliases.iter().copied().map(stored).collect();
         BeginOnceRequest { lease: lease.clone(), key: stored(name), aliases, run: fastrand::u64(..) }
     }
 }
@@ -164,7 +162,7 @@ impl OnceResults {
         let key_lock = lock(&self.keys).entry(request.key.clone()).or_default().clone();
         let mut local_result = key_lock.lock().await;
         let found = match &self.store {
-            Some(store) => begin(store, &request, &key).await?,
+            Some(store) => begin_in(scope, store, &request, &key).await?,
             None => local_result.clone(),
         };
         if let Some(result) = found {
@@ -216,6 +214,29 @@ impl Drop for ReleaseOnDrop {
             runtime.spawn(in_process(async move { drop(store.end_once(release).await) }));
         }
     }
+}
+
+/// Like [`begin`], but also looks for a result from before keys had a scope. Nobody knows which function has stored it.
+async fn begin_in(
+    scope: Scope,
+    once_store: &OnceStore,
+    request: &BeginOnceRequest,
+    key: &str,
+) -> Result<Option<Bytes>, ClassifiedError> {
+    let mut wider = request.clone();
+    wider.aliases.extend((!key.starts_with(KEY_PREFIX)).then(|| key.to_owned()));
+    let found = begin(once_store, &wider, key).await?;
+    if found.is_none() || matches!(scope, Scope::Queue) {
+        return Ok(found);
+    }
+    if let Some(own) = begin(once_store, request, key).await? {
+        return Ok(Some(own));
+    }
+    // The end of the attempt releases the key.
+    Err(permanent(format!(
+        "ctx.once({key:?}) has a result from a version in which all functions of a queue shared their keys: if it is \
+         this function's, call `ctx.once_shared`, and otherwise use another key; then requeue the task"
+    )))
 }
 
 /// Returns the stored result, or `None` if this attempt must run the work.

@@ -27,8 +27,8 @@ impl<T: Task> Call<T> {
     /// Keys are checked at the commit. If the call is a duplicate, the handle and its id lead to the existing task, and
     /// [`Handle::merged_into`] says so. The delay and the time to live count from this call.
     ///
-    /// A duplicate never gives [`EnqueueError::InProgress`]. Where the latest arguments win, they are those of the
-    /// latest commit. If a unique workflow is already ending, a new one follows it, and gets the signals.
+    /// Where the latest arguments win, they are those of the latest commit.
+    /// If a unique workflow is already ending, a new one follows it, and gets the signals.
     ///
     /// # Errors
     /// Returns [`EnqueueError::Database`] if the store is elsewhere or the statement fails, and
@@ -209,8 +209,8 @@ impl<T: Serialize> SignalCall<T> {
     /// Sends the signal when a transaction commits. The store must be in the same Postgres database: see
     /// [`database`](crate::database).
     ///
-    /// The same transaction can enqueue the workflow first. If the workflow ends before the commit, its history shows
-    /// the signal as `unread`, and a warning is logged.
+    /// The same transaction can enqueue the workflow first. If the workflow ends before the commit, the signal
+    /// becomes a dead letter.
     ///
     /// # Errors
     /// Returns the errors of [`Client::signal`], after which the transaction can continue, or [`SignalError::Database`]
@@ -232,11 +232,11 @@ impl<T: Serialize> SignalCall<T> {
 }
 
 fn signal(connection: Connection, signal: EncodedSignal) -> Result<Statement<(), SignalError>, SignalError> {
-    let EncodedSignal { recipient, name, value } = signal;
+    let EncodedSignal { recipient, name, value, key } = signal;
     let targets = recipient.targets();
     let selection = selection_of(&targets).map_err(|detail| SignalError::Invalid { name: name.clone(), detail })?;
     let (client, queue) = targets.place.resolve()?;
-    let request = TransactionRequest::Signal(selection, name, value);
+    let request = TransactionRequest::Signal(selection, name, value, key);
     Statement::request(connection, client.store().clone(), queue, request, move |outcome| match outcome {
         TransactionOutcome::NotSent(outcome, Some(id)) => signal_result(outcome, id),
         TransactionOutcome::NotSent(SignalOutcome::NotFound, None) => Err(recipient.not_found()),

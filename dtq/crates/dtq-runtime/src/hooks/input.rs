@@ -13,7 +13,7 @@ thread_local! {
 
 /// Returns the errors since the last call. They include those that a type has ignored, as an untagged enum does for
 /// each variant that it tries.
-pub(super) fn take_errors() -> Vec<String> {
+pub(crate) fn take_errors() -> Vec<String> {
     ERRORS.take()
 }
 

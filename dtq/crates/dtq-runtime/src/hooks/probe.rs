@@ -18,6 +18,7 @@ use serde::de::{
 };
 use serde_json::{Error, Result};
 
+#[cfg(feature = "test-util")]
 use super::input::{self, Input};
 
 /// The type of an argument or a result.
@@ -66,6 +67,7 @@ pub(crate) enum Question<'a> {
     Kind,
     /// Does it accept this JSON? The path must not end with a variant or with the content of an `Option`.
     Accepts(&'a str),
+    #[cfg(feature = "test-util")]
     AcceptsInput(&'a Input),
 }
 
@@ -103,7 +105,7 @@ pub(crate) struct Answer {
     /// Equal for all names of the field or variant at the end of the path, if its `Deserialize` is derived.
     pub(crate) member_id: Option<String>,
     pub(crate) acceptance: Option<Result<()>>,
-    /// Every error on the way, if the question had an [`Input`].
+    /// Every error on the way, if the question had an `Input`.
     pub(crate) all_errors: Vec<String>,
     /// The content of the last `Secret` that the decoder has reached.
     pub(crate) last_secret: Option<StoredType>,
@@ -117,7 +119,14 @@ impl StoredType {
     /// Runs a probe. If the type panics on its input, the answer is incomplete.
     pub(crate) fn ask(self, path: &[Segment], question: Question<'_>) -> Answer {
         let _ = std::panic::catch_unwind(|| self.0(Probe { path, question }));
-        Answer { all_errors: input::take_errors(), ..ANSWER.take() }
+        #[cfg(feature = "test-util")]
+        ANSWER.with_borrow_mut(|answer| answer.all_errors = input::take_errors());
+        ANSWER.take()
+    }
+
+    /// Returns a number that no type with another decoder has.
+    pub(crate) fn id(self) -> usize {
+        self.0 as usize
     }
 }
 
@@ -153,7 +162,7 @@ fn end() -> Error {
 
 fn decode<S: DeserializeSeed<'static>>(seed: S, json: &str) -> Result<S::Value> {
     // Workers also decode from a slice, so this compiles no further decoder for the type. The text is leaked, because
-    // the value may borrow it for `'static`. Only tests get here.
+    // the value may borrow it for `'static`. A program examines each type once.
     seed.deserialize(&mut serde_json::Deserializer::from_slice(json.as_bytes().to_vec().leak()))
 }
 
@@ -181,6 +190,7 @@ impl Probe<'_> {
         self.arrive(type_name::<S::Value>());
         match (self.path, self.question) {
             ([], Question::Accepts(json)) => record_acceptance(decode(seed, json).map(drop)),
+            #[cfg(feature = "test-util")]
             ([], Question::AcceptsInput(input)) => {
                 record_acceptance(seed.deserialize(input.clone()).map(drop).map_err(Error::custom));
             }

@@ -123,7 +123,7 @@ fn accept(
             tracing::warn!(task = task.task, existing = %id, ?conflict,
                 "outbox row kept as a dead letter: its key belongs to another task");
         }
-        (Ok(task), RelayOutcome::Enqueue(EnqueueOutcome::Existing { id, other_arguments: true })) => {
+        (Ok(task), RelayOutcome::Enqueue(EnqueueOutcome::Existing { id, other_arguments: true, .. })) => {
             tracing::warn!(task = task.task, existing = %id,
                 "outbox row skipped: a task with different arguments has its key");
         }

@@ -4,14 +4,15 @@
 //! its task. Any other row has [`Overrides`], and a relay completes it.
 
 use std::collections::BTreeMap;
+use std::iter::once;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dtq_core::build;
 use dtq_core::internal::codec::json;
 use dtq_core::types::{
-    Buildable, Delay, FailureHandler, Fields, Idempotency, Metadata, NewTask, Policy, Priority, QueueName, Timestamp,
-    Unique, millis,
+    Buildable, Delay, FailureHandler, Fields, Idempotency, Metadata, NewTask, PayloadHashes, Policy, Priority,
+    QueueName, Timestamp, Unique, millis,
 };
 use serde::de::{DeserializeOwned, Error, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -48,6 +49,11 @@ pub(super) struct StoredTask {
     at_ms: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     idempotency: Option<Idempotency>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    replace_failed: bool,
+    /// The task's own hash and then the others, as texts, because a JSON column may round large numbers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    hashes: Vec<String>,
     #[serde(default, deserialize_with = "strictly", skip_serializing_if = "Option::is_none")]
     unique: Option<Unique>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -87,7 +93,8 @@ fn lost_field<'a>(stored: &'a Value, decoded: &Value) -> Option<&'a str> {
 
 pub(super) fn write_task(new: NewTask) -> Columns {
     // Names every field, so that a new option needs a decision. Ordered tasks are refused, only workers and relays set
-    // the step, the schedule and the age, `is_limited` is only a hint, and no store reads `own_options`.
+    // the step, the refusal, the schedule and the age, only the HTTP API has submitters, `is_limited` is only a hint,
+    // and no store reads `own_options`.
     let Fields::<NewTask> {
         queue,
         task,
@@ -96,11 +103,16 @@ pub(super) fn write_task(new: NewTask) -> Columns {
         delay,
         policy,
         idempotency,
+        replaces_failed,
+        hashes,
         unique,
         group,
         on_failure,
         metadata,
         ordered: _,
+        order: _,
+        submitter: _,
+        refusal: _,
         step: _,
         schedule: _,
         is_limited: _,
@@ -113,6 +125,12 @@ pub(super) fn write_task(new: NewTask) -> Columns {
         delay_ms: delay.duration().map(millis),
         at_ms: delay.instant().map(Timestamp::as_millis),
         idempotency,
+        replace_failed: replaces_failed,
+        hashes: hashes
+            .into_iter()
+            .flat_map(|all| once(all.own).chain(all.others))
+            .map(|hash| hash.to_string())
+            .collect(),
         unique,
         group,
         on_failure: on_failure.map(Arc::unwrap_or_clone),
@@ -148,11 +166,14 @@ pub(super) fn field_names(column: &str, json: &str) -> Result<Vec<String>, Strin
 impl StoredTask {
     pub(super) fn into_task(self, queue: &QueueName, name: &str, payload: String) -> NewTask {
         let delay = self.delay_ms.map(|delay| Delay::After(Duration::from_millis(delay)));
+        let mut hashes = self.hashes.iter().filter_map(|hash| hash.parse().ok());
         build!(NewTask {
             priority: self.priority,
             delay: delay.or(self.at_ms.map(|at| Delay::At(Timestamp::from_millis(at)))).unwrap_or_default(),
             policy: self.policy,
             idempotency: self.idempotency,
+            replaces_failed: self.replace_failed,
+            hashes: hashes.next().map(|own| PayloadHashes { own, others: hashes.collect() }),
             unique: self.unique,
             group: self.group,
             on_failure: self.on_failure.map(Arc::new),

@@ -1,23 +1,25 @@
 //! What a program knows about a task name. Workers store it as JSON, so that programs without the function can enqueue
 //! the task.
 //!
-//! Some fields, such as `argument_types`, have no reader in this crate. The CLI and the HTTP API show the JSON,
+//! Some fields, such as `file`, have no reader in this crate. The CLI and the HTTP API show the JSON,
 //! and Postgres reads it in `interface.sql` and `arguments.sql`.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use dtq_core::internal::boxed;
 use dtq_core::store::StoreError;
-use dtq_core::types::{FailureHandler, OnDeadLetter, Policy, UniqueMode, millis};
+use dtq_core::types::{FailureHandler, OnDeadLetter, Policy, UniqueMode, default_order, millis};
 use futures_util::future::BoxFuture;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 
 use super::Registry;
 use super::signature::Signature;
 use crate::client::Client;
+use crate::task::comparison::Comparison;
 use crate::task::config::describe_backoff;
 use crate::task::definition::{Defaults, TaskDef};
 
@@ -56,6 +58,9 @@ pub struct Definition {
     pub(crate) group: Option<String>,
     /// `null` unless the groups are ordered. Otherwise, what a dead letter does to its group.
     pub(crate) ordered: Option<OnDeadLetter>,
+    /// The name of that order. The functions of a queue with the same one share it.
+    #[serde(default)]
+    pub(crate) order: Option<String>,
     /// The name and the options of the task that is enqueued when this one fails permanently.
     #[cfg_attr(feature = "web", schema(value_type = Option<Object>))]
     pub(crate) on_failure: Option<FailureHandler>,
@@ -66,8 +71,14 @@ pub struct Definition {
     #[serde(default)]
     #[cfg_attr(feature = "web", schema(inline))]
     argument_types: Vec<ArgumentDefinition>,
-    /// The arguments that are secrets. Only a program with the task function can encode them.
+    /// The arguments that contain secrets. Only a program with the task function can encode them.
     pub(crate) secret_arguments: Vec<String>,
+    /// The signals for which a workflow is known to wait, and whether each contains a secret.
+    #[serde(default)]
+    signals: BTreeMap<String, bool>,
+    /// True if its workers have an encryption key.
+    #[serde(default)]
+    pub(crate) encrypts_secrets: bool,
     pub(crate) schedule: Option<String>,
     /// The source file of the task function.
     pub(crate) file: String,
@@ -90,6 +101,11 @@ struct ArgumentDefinition {
     /// Its Rust type, as it is written.
     r#type: String,
     has_default: bool,
+    /// That default, unless it is `null` or has a secret.
+    #[cfg_attr(feature = "web", schema(value_type = Value))]
+    default: Option<Box<RawValue>>,
+    /// False if calls with the same key may differ in it.
+    is_compared: Option<bool>,
 }
 
 impl Definition {
@@ -103,25 +119,43 @@ impl Definition {
             if let Some(signature) = Signature::find(own, task) {
                 let mut own = Self::of(signature);
                 own.policy.workflow |= signature.def.is_declaration && client.is_stored_as_workflow(task).await?;
+                own.encrypts_secrets = client.encrypts_secrets();
                 return Ok(own);
             }
-            let Some(text) = client.store().definitions(Some(task)).await?.remove(task) else {
-                return Ok(Self::unknown(task));
-            };
-            serde_json::from_str(&text).map_err(|error| {
-                StoreError::corrupt(
-                    "definitions",
-                    client.store().location().address.clone(),
-                    format!("the definition of {task:?}: {error}"),
-                )
-            })
+            Self::stored(client, task).await
+        })
+    }
+
+    /// Like [`Self::find`], with what only the task's workers know about its signals.
+    pub async fn find_with_signals(client: &Client, own: Option<&Registry>, task: &str) -> Result<Self, StoreError> {
+        let mut definition = Self::find(client, own, task).await?;
+        if definition.signature.is_some() {
+            let stored = Self::stored(client, task).await?;
+            definition.encrypts_secrets |= stored.encrypts_secrets;
+            for (name, is_secret) in stored.signals {
+                *definition.signals.entry(name).or_default() |= is_secret;
+            }
+        }
+        Ok(definition)
+    }
+
+    async fn stored(client: &Client, task: &str) -> Result<Self, StoreError> {
+        let Some(text) = client.store().definitions(Some(task)).await?.remove(task) else {
+            return Ok(Self::unknown(task));
+        };
+        serde_json::from_str(&text).map_err(|error| {
+            StoreError::corrupt(
+                "definitions",
+                client.store().location().address.clone(),
+                format!("the definition of {task:?}: {error}"),
+            )
         })
     }
 
     /// Returns the definitions that workers have stored, by name. Those of this program replace them.
     pub async fn all(client: &Client, own: Option<&Registry>) -> Result<Vec<Self>, StoreError> {
         let mut stored = client.store().definitions(None).await?;
-        stored.extend(own.into_iter().flat_map(Registry::definitions));
+        stored.extend(own.into_iter().flat_map(|own| own.definitions(client)));
         let mut definitions = Vec::new();
         for (name, json) in stored {
             let Ok(definition) = serde_json::from_str::<Self>(&json) else { continue };
@@ -161,6 +195,7 @@ impl Definition {
             unique_mode: def.unique_mode,
             group: def.group.map(str::to_owned),
             ordered: def.ordered,
+            order: def.order_name(),
             on_failure: def.failure_handler().map(Arc::unwrap_or_clone),
             blocking: def.blocking,
             batch: def.batch.is_some(),
@@ -169,13 +204,17 @@ impl Definition {
             argument_types: def
                 .argument_types
                 .iter()
-                .map(|&(names, written, has_default)| ArgumentDefinition {
-                    names: to_strings(names),
-                    r#type: written.to_owned(),
-                    has_default,
+                .map(|argument| ArgumentDefinition {
+                    names: to_strings(argument.names),
+                    r#type: argument.written.to_owned(),
+                    has_default: argument.default.is_some(),
+                    default: argument.default_json().and_then(|json| RawValue::from_string(json).ok()),
+                    is_compared: Some(argument.is_compared),
                 })
                 .collect(),
-            secret_arguments: to_strings(def.secret_arguments),
+            secret_arguments: def.secret_arguments().map(str::to_owned).collect(),
+            signals: def.signal_secrets(),
+            encrypts_secrets: false,
             schedule: recurrence(def),
             file: def.location.file().to_owned(),
             line: def.location.line(),
@@ -205,6 +244,7 @@ impl Definition {
             priority,
             policy,
             ordered,
+            order: ordered.and_then(|_| self.order.clone().or_else(|| self.group.as_deref().map(default_order))),
             is_bound_to_queue: self.has_limits,
             // False for a stored definition, because this hint is only for the time before the task's first worker
             // starts.
@@ -217,6 +257,31 @@ impl Definition {
             has_aliases: false,
             on_failure: self.on_failure.clone().map(Arc::new),
         }
+    }
+
+    /// Returns how its calls are compared.
+    pub(crate) fn comparison(&self) -> Comparison<'_> {
+        let mut comparison = Comparison::default();
+        for ArgumentDefinition { names, default, is_compared, .. } in &self.argument_types {
+            if let Some((name, default)) = names.first().zip(default.as_ref()) {
+                comparison.defaults.push((name, default.get().to_owned()));
+            }
+            if *is_compared == Some(false) {
+                comparison.ignored.extend(names.iter().map(String::as_str));
+            }
+        }
+        comparison
+    }
+
+    /// Returns true if a signal that is written as JSON must be treated as a secret. Unless the function names the
+    /// signal, only its workers know the type.
+    pub fn may_have_secrets(&self, signal: &str) -> bool {
+        self.signals.get(signal).copied().unwrap_or(self.encrypts_secrets)
+    }
+
+    /// Returns true if a secret of this client would be stored readably, although the workers encrypt theirs.
+    pub fn would_expose_secrets(&self, client: &Client) -> bool {
+        self.encrypts_secrets && !client.encrypts_secrets()
     }
 
     /// Returns the name and the aliases of the task, except the one that a call uses.

@@ -25,10 +25,12 @@ use self::middleware::Middleware;
 pub use self::payload_check::PayloadError;
 use self::redaction::ErrorRedaction;
 pub use self::registration::Registration;
+use crate::client::Client;
 use crate::client::overrides::Overrides;
 pub use crate::context::shared_state::StateType;
 use crate::context::shared_state::States;
 pub use crate::handler::{ExecutionCall, HandlerFuture};
+use crate::secret::NO_KEY;
 use crate::task::config::Config;
 use crate::task::definition::TaskDef;
 pub use crate::task::keys::Keys;
@@ -64,6 +66,27 @@ pub enum RegistryError {
         first: &'static Location<'static>,
         /// The location of the other.
         second: &'static Location<'static>,
+    },
+    /// Two ordered tasks of one queue have different group templates, and neither names its order.
+    #[error(
+        "the ordered tasks at {first} and {second} have different `group` templates in the queue {queue:?}: if equal \
+         groups mean the same thing, give both the same `ordered(name = \"..\")`, and otherwise give each its own"
+    )]
+    #[non_exhaustive]
+    UnnamedOrders {
+        /// The name of the queue.
+        queue: &'static str,
+        /// The location of one task.
+        first: &'static Location<'static>,
+        /// The location of the other.
+        second: &'static Location<'static>,
+    },
+    /// A task has a [`Secret`](crate::Secret), and the client has no [`KeyRing`](crate::KeyRing).
+    #[error("task {task:?}: {NO_KEY}")]
+    #[non_exhaustive]
+    MissingKey {
+        /// The task.
+        task: &'static str,
     },
     /// Two tasks have the same name.
     #[error(
@@ -196,6 +219,7 @@ impl Registry {
             return Err(RegistryError::Empty);
         }
         check_queues(&tasks)?;
+        check_orders(&tasks)?;
         let aliases = aliases(&tasks)?;
         Self { tasks, aliases, ..Self::default() }.configured().map_err(RegistryError::Config)
     }
@@ -276,9 +300,11 @@ impl Registry {
     }
 
     /// Returns the definitions as JSON, by name and by alias.
-    pub(crate) fn definitions(&self) -> BTreeMap<String, String> {
+    pub(crate) fn definitions(&self, client: &Client) -> BTreeMap<String, String> {
         let entry = |name: &str| {
-            let json = serde_json::to_string(&Definition::of(self.get(name)?.signature())).ok()?;
+            let mut definition = Definition::of(self.get(name)?.signature());
+            definition.encrypts_secrets = client.encrypts_secrets();
+            let json = serde_json::to_string(&definition).ok()?;
             Some((name.to_owned(), json))
         };
         self.all_names().filter_map(entry).collect()
@@ -322,6 +348,21 @@ impl Registry {
         let mut specs: Vec<_> = self.iter().filter_map(|task| declared_schedule(&task.def)).collect();
         specs.sort_by(|a, b| a.id.cmp(&b.id));
         specs
+    }
+
+    /// Checks that a client can store the secrets of the tasks, and of the declared tasks that a workflow may call.
+    ///
+    /// # Errors
+    /// Returns [`RegistryError::MissingKey`] otherwise.
+    pub fn check_key_ring(&self, client: &Client) -> Result<(), RegistryError> {
+        if !client.refuses_secrets() {
+            return Ok(());
+        }
+        let steps = linked::declarations().map(|declared| &declared.def).filter(|_| self.has_workflows());
+        match self.iter().map(|task| &task.def).chain(steps).find(|def| def.has_secrets()) {
+            Some(def) => Err(RegistryError::MissingKey { task: def.name }),
+            None => Ok(()),
+        }
     }
 
     /// Checks that the program provides the shared state of every task, and each type only once.
@@ -376,6 +417,19 @@ fn check_queues(tasks: &BTreeMap<&'static str, Registration>) -> Result<(), Regi
             && first.queue_limits != def.queue_limits
         {
             return Err(RegistryError::QueueLimits { queue: def.queue, first: first.location, second: def.location });
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the ordered tasks of each queue leave no doubt about which of them share an order.
+fn check_orders(tasks: &BTreeMap<&'static str, Registration>) -> Result<(), RegistryError> {
+    let mut unnamed = HashMap::new();
+    for def in tasks.values().map(|task| &task.def).filter(|def| def.ordered.is_some() && def.order.is_none()) {
+        if let Some(first) = unnamed.insert(def.queue, def)
+            && first.order_name() != def.order_name()
+        {
+            return Err(RegistryError::UnnamedOrders { queue: def.queue, first: first.location, second: def.location });
         }
     }
     Ok(())

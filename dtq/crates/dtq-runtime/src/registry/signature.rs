@@ -58,8 +58,8 @@ impl Signature {
         let decoded = client.with_secrets(|| (self.decode)(&payload));
         let secrets = observer.finish();
         let arguments = decoded.map_err(|error| without_values(&error.to_string()))?;
-        let may_have_secrets =
-            secrets.has_plain_value || secrets.error.is_some() || !self.def.secret_arguments.is_empty();
+        let names_secret = self.def.argument_types.iter().any(|argument| argument.mentions("Secret"));
+        let may_have_secrets = secrets.has_plain_value || secrets.error.is_some() || names_secret;
         if may_have_secrets { client.with_secrets(|| arguments.encode()) } else { Ok(payload) }
     }
 }

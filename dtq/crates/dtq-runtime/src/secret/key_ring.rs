@@ -28,7 +28,8 @@ pub(crate) const NO_KEY: &str = "a `Secret` needs an encryption key: with dtq's 
 /// The algorithm is XChaCha20-Poly1305 (draft-irtf-cfrg-xchacha), with a random 192-bit nonce for each value.
 ///
 /// To rotate keys, first add the new key in second place in every program, then move it to the front. Remove the old
-/// key once no stored task needs it, because dtq does not re-encrypt stored values.
+/// key once no stored task needs it, because dtq does not re-encrypt stored values. A repeated call
+/// with a secret needs it too, for as long as its idempotency key is remembered.
 ///
 /// ```
 /// use dtq::KeyRing;
@@ -139,6 +140,16 @@ impl KeyRing {
     /// Returns true if it encrypts secrets.
     pub(crate) fn has_keys(&self) -> bool {
         !self.keys().is_empty()
+    }
+
+    /// Returns true if the program has chosen neither keys nor plain storage.
+    pub(crate) const fn refuses_secrets(&self) -> bool {
+        matches!(self.0, Keys::Refused(_))
+    }
+
+    /// Returns the keyed hash of a text under each key.
+    pub(super) fn hashes(&self, text: &[u8]) -> Vec<u64> {
+        self.keys().iter().map(|key| key.cipher.hash(text)).collect()
     }
 
     fn keys(&self) -> &[Key] {

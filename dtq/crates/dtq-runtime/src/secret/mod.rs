@@ -13,7 +13,9 @@ use std::borrow::Cow;
 use std::fmt;
 use std::time::Duration;
 
+use dtq_core::internal::canonical::{compared_text, payload_hash};
 use dtq_core::internal::codec;
+use dtq_core::types::PayloadHashes;
 use dtq_core::types::stored_secrets::{self, FIELD, REDACTED};
 use serde::de::{self, DeserializeOwned};
 use serde::ser::{self, SerializeMap};
@@ -63,12 +65,14 @@ tokio::task_local! {
 /// form, so an attacker cannot put a stolen ciphertext in a request and have your program decrypt it.
 ///
 /// # Secrets and other features
-/// - A secret in a key or group template is a compile error. The store cannot read secrets, so two calls with the same
-///   key count as equal if they differ only in a secret.
+/// - A secret in a key or group template is a compile error. Calls with the same key are different calls if a secret
+///   differs. Write `#[arg(compare = false)]` for one that may, such as a token that is refreshed.
+/// - A worker whose tasks have secrets does not start without a [`KeyRing`].
 /// - A schedule rejects arguments with secrets, because it would depend on one key forever.
 /// - When you edit a task's arguments for a requeue, an argument that you leave exactly as shown keeps its secrets. If
 ///   you change any part of it, you must supply all of its secrets again.
-/// - SQL and the standalone `dtq` command refuse an argument of this type, but cannot look into a struct.
+/// - SQL and the standalone `dtq` command refuse an argument that has a secret at any depth. They cannot see one inside
+///   a flattened field, or an untagged or internally tagged enum.
 /// - If a worker lacks the key for an argument, the task becomes `delayed` with the error kind `missing_key`, and is
 ///   tried again every ten seconds without using an attempt.
 /// - Errors from decoding stored data never quote the value.
@@ -119,7 +123,6 @@ impl<T: Serialize> Serialize for Secret<T> {
 
 impl<'de, T: DeserializeOwned> Deserialize<'de> for Secret<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        #[cfg(feature = "test-util")]
         crate::hooks::probe::report_secret::<T>();
         let json = plaintext(&Value::deserialize(deserializer)?).map_err(de::Error::custom)?;
         let has_other_type = |_| {
@@ -169,6 +172,25 @@ pub fn reveal(json: &[u8]) -> Result<Cow<'_, [u8]>, OpenError> {
         }
     });
     error.map_or(Ok(revealed), Err)
+}
+
+/// Returns the hashes by which stored JSON is compared with that of another call. Uses the key ring of the scope.
+pub(crate) fn hashes(json: &[u8]) -> PayloadHashes {
+    if !stored_secrets::any(json) {
+        return PayloadHashes::of(json);
+    }
+    // A secret that a workflow passes on without decoding it is the same text each time.
+    hashes_of_plaintext(&reveal(json).unwrap_or(json.into()))
+}
+
+/// Like [`hashes`], for JSON that is secret as a whole. There is a hash for each key, and without that key it reveals
+/// nothing.
+pub(crate) fn hashes_of_plaintext(json: &[u8]) -> PayloadHashes {
+    let keyed = KEY_RING.try_with(|key_ring| key_ring.hashes(&compared_text(json))).unwrap_or_default();
+    match keyed.split_first() {
+        Some((&own, others)) => PayloadHashes { own, others: others.to_vec() },
+        None => PayloadHashes { own: payload_hash(json), others: Vec::new() },
+    }
 }
 
 /// Returns true if the key ring of the scope has a key.

@@ -13,6 +13,11 @@ impl Cipher {
         Self
     }
 
+    /// No call with a secret is sent, because it cannot be encrypted.
+    pub(super) fn hash(&self, _: &[u8]) -> u64 {
+        0
+    }
+
     pub(super) fn encrypt(&self, _: &str, _: &[u8]) -> Result<Vec<u8>, &'static str> {
         Err("this program has encryption keys, but cannot encrypt a secret: build it with dtq's `encryption` feature")
     }

@@ -265,6 +265,11 @@ impl<'a> Payload<'a> {
         fields.into_iter().map(line).collect()
     }
 
+    /// Returns the name and the JSON text of each field, in order.
+    pub(super) fn fields(&self) -> impl Iterator<Item = (&str, &'a str)> {
+        self.0.iter().map(|(name, value)| (&*name.0, value.get()))
+    }
+
     /// Returns an error if a field is left, unless it is `null` or among the `removed` ones.
     pub(super) fn reject_rest(&self, removed: &[&str]) -> Result<(), Error> {
         match self.0.iter().find(|(name, value)| value.get() != "null" && !removed.contains(&&*name.0)) {

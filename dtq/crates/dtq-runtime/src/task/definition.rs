@@ -10,11 +10,13 @@ use dtq_core::internal::decode_errors::without_values;
 use dtq_core::schedule::{Recurrence, RecurrenceError};
 use dtq_core::types::{
     Backoff, DeclaredQueueLimits, FailureHandler, Idempotency, MissedRunPolicy, OnDeadLetter, OverlapPolicy, Policy,
-    Priority, QueueName, Rate, UniqueMode,
+    Priority, QueueName, Rate, UniqueMode, default_order,
 };
 
 use super::arguments::{Fields, Payload};
 use super::erased::{self, Arguments};
+use super::generated::{ArgumentType, DescribeSignal};
+use crate::hooks::probe::StoredType;
 
 /// The definition and arguments of a task. [`#[dtq::task]`](https://docs.rs/dtq/latest/dtq/attr.task.html) implements
 /// this trait.
@@ -62,7 +64,7 @@ pub trait Task: Sized + 'static {
     #[doc(hidden)]
     fn read(from: &mut Payload<'_>) -> Result<Self, serde_json::Error>;
 
-    /// Encodes the arguments as a JSON object by argument name.
+    /// Encodes the arguments as a JSON object by argument name. An `#[arg(default)]` at its default is left out.
     ///
     /// # Errors
     /// Returns the error of an argument's `Serialize`, or an error when JSON cannot represent a value.
@@ -158,6 +160,8 @@ pub struct TaskDef {
     pub group_rate: Option<Rate>,
     /// Set if each task of a group starts only after the previous one has finished.
     pub ordered: Option<OnDeadLetter>,
+    /// The `name` in its `ordered` option.
+    pub order: Option<&'static str>,
     /// The task to enqueue when this one fails permanently.
     pub on_failure: Option<&'static TaskDef>,
     /// How its tasks are collected, if its function takes many at once.
@@ -178,13 +182,12 @@ pub struct TaskDef {
     pub argument_aliases: &'static [&'static str],
     /// The names of former arguments, and of former fields inside arguments, which stored tasks may still have.
     pub removed: &'static [&'static str],
-    /// For each argument: its name and aliases, its type as it is written, and whether it has a default.
-    pub(crate) argument_types: &'static [(&'static [&'static str], &'static str, bool)],
+    /// The declaration of each argument.
+    pub(crate) argument_types: &'static [ArgumentType],
     /// The types of the arguments, and then that of the result.
-    #[cfg(feature = "test-util")]
-    pub(crate) stored_types: &'static [crate::hooks::probe::StoredType],
-    /// The names and aliases of the arguments whose written types mention [`Secret`](crate::Secret).
-    pub(crate) secret_arguments: &'static [&'static str],
+    pub(crate) stored_types: &'static [StoredType],
+    /// The signals that a workflow names in its body or its attribute.
+    pub(crate) signals: &'static [DescribeSignal],
     /// Other stored names under which a worker finds the function, such as its former names.
     pub aliases: &'static [&'static str],
     /// The cron expression of the schedule that its workers declare. The schedule has the name and the queue of the
@@ -240,6 +243,12 @@ impl TaskDef {
         limits.contains(&Some(1)) || self.ordered.is_some() || self.unique.is_some()
     }
 
+    /// Returns the name of the order that it shares with other functions of its queue, if it is ordered.
+    pub(crate) fn order_name(&self) -> Option<String> {
+        self.ordered?;
+        self.order.map(str::to_owned).or_else(|| self.group.map(default_order))
+    }
+
     /// Returns true if this is the name of the task or one of its aliases.
     pub(crate) fn has_name(&self, name: &str) -> bool {
         self.names().any(|own| own == name)
@@ -261,6 +270,7 @@ impl TaskDef {
             group_concurrency: None,
             group_rate: None,
             ordered: None,
+            order: None,
             on_failure: None,
             batch: None,
             backoff: Backoff::DEFAULT,
@@ -272,9 +282,8 @@ impl TaskDef {
             argument_aliases: &[],
             removed: &[],
             argument_types: &[],
-            #[cfg(feature = "test-util")]
             stored_types: &[],
-            secret_arguments: &[],
+            signals: &[],
             aliases: &[],
             cron: None,
             tz: "UTC",
@@ -311,6 +320,7 @@ impl TaskDef {
             priority,
             policy: self.stored_policy(),
             ordered,
+            order: self.order_name(),
             is_bound_to_queue: self.is_bound_to_queue() || self.on_failure.is_some_and(Self::is_bound_to_queue),
             // Group limits need no hint, because a task with a group goes to its lane anyway. The worker enforces the
             // limit of batches.
@@ -350,6 +360,7 @@ pub(crate) struct Defaults<'a> {
     pub(crate) priority: u8,
     pub(crate) policy: Policy,
     pub(crate) ordered: Option<OnDeadLetter>,
+    pub(crate) order: Option<String>,
     /// True if a call cannot choose another queue, because the task or its `on_failure` task has limits in this one.
     pub(crate) is_bound_to_queue: bool,
     /// True if a call tells the store that its name has a concurrency limit or a rate, which no worker may have

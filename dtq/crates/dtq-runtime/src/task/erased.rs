@@ -4,30 +4,35 @@
 //! combinator that it uses. Generic functions therefore only convert to these types, and leave the work to code that is
 //! compiled once. `ui-tests/tests/ui/code_size.rs` counts what remains.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use dtq_core::internal::codec::DecodingStored;
 use serde::de::Error as _;
 use serde_json::Error;
 
 use super::arguments::{Fields, Payload};
+use super::comparison::Comparison;
 use super::definition::{Task, TaskDef};
+use super::generated::ArgumentType;
 use super::keys::{ALL_ARGUMENTS, Keys, key_of_arguments};
 use super::unknown_fields;
 
 /// The arguments of one call of any task.
 pub(crate) trait Arguments: 'static {
-    fn write_fields(&self, to: &mut Fields) -> Result<(), Error>;
+    /// Also returns the types of the arguments, which saves each task a function.
+    fn write_fields(&self, to: &mut Fields) -> (Result<(), Error>, &'static [ArgumentType]);
 
     /// Returns the keys that the task's options build from the arguments.
     ///
     /// A caller that has just encoded them passes the result, so that a key of all arguments does not encode them
-    /// again. A payload from elsewhere will not do, because it may use aliases or omit defaults.
+    /// again. A payload from elsewhere will not do, because it may use aliases or name defaults.
     fn keys(&self, encoded: Option<&[u8]>) -> Keys;
 }
 
 impl<T: Task> Arguments for T {
-    fn write_fields(&self, to: &mut Fields) -> Result<(), Error> {
-        self.write(to)
+    fn write_fields(&self, to: &mut Fields) -> (Result<(), Error>, &'static [ArgumentType]) {
+        (self.write(to), const { T::DEF.argument_types })
     }
 
     fn keys(&self, encoded: Option<&[u8]>) -> Keys {
@@ -40,11 +45,26 @@ impl<T: Task> Arguments for T {
 }
 
 impl dyn Arguments {
-    /// Appends the arguments to a buffer as a JSON object. Returns an I/O error if they take more than `limit` bytes.
+    /// Appends the arguments to a buffer as a JSON object, except those at their defaults. Returns an I/O error if they
+    /// take more than `limit` bytes.
     pub(crate) fn append_to(&self, buffer: Vec<u8>, limit: usize) -> Result<Vec<u8>, Error> {
+        let begin = buffer.len();
+        let (mut buffer, types) = self.append_all(buffer, limit)?;
+        if let Cow::Owned(shorter) = Comparison::of(types).without_defaults(&buffer[begin..]) {
+            buffer.truncate(begin);
+            buffer.extend(shorter);
+        }
+        Ok(buffer)
+    }
+
+    fn append_all(&self, buffer: Vec<u8>, limit: usize) -> Result<(Vec<u8>, &'static [ArgumentType]), Error> {
         let mut fields = Fields::append_to(buffer, limit);
-        self.write_fields(&mut fields)?;
-        Ok(fields.finish())
+        let (written, types) = self.write_fields(&mut fields);
+        written.map(|()| (fields.finish(), types))
+    }
+
+    pub(super) fn encode_with_defaults(&self) -> Result<Vec<u8>, Error> {
+        self.append_all(Vec::new(), usize::MAX).map(|(encoded, _)| encoded)
     }
 
     /// Encodes the arguments without a size limit.

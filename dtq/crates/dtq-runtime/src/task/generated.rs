@@ -3,22 +3,48 @@
 
 use std::panic::Location;
 
+use super::arguments::Fields;
 use super::definition::TaskDef;
+use crate::hooks::probe::StoredType;
 
-/// Records the names, the written type and the presence of a default for each argument.
-pub const fn argument_types(def: &mut TaskDef, types: &'static [(&'static [&'static str], &'static str, bool)]) {
+/// An argument as it is declared.
+#[derive(Debug, Clone, Copy)]
+pub struct ArgumentType {
+    /// Its name, and then its aliases.
+    pub names: &'static [&'static str],
+    /// Its type as it is written.
+    pub written: &'static str,
+    /// For `#[arg(default)]`: writes that default.
+    pub default: Option<WriteDefault>,
+    /// False for `#[arg(compare = false)]`.
+    pub is_compared: bool,
+}
+
+type WriteDefault = fn(&mut Fields) -> Result<(), serde_json::Error>;
+
+/// Returns the name of a signal and the type of its value.
+pub(crate) type DescribeSignal = fn() -> (String, StoredType);
+
+impl ArgumentType {
+    /// Returns true if the written type contains this name.
+    pub(crate) fn mentions(&self, name: &str) -> bool {
+        self.written.split(|char: char| !char.is_alphanumeric() && char != '_').any(|word| word == name)
+    }
+}
+
+/// Records the declarations of the arguments.
+pub const fn argument_types(def: &mut TaskDef, types: &'static [ArgumentType]) {
     def.argument_types = types;
 }
 
 /// Records the types of the arguments and of the result.
-#[cfg(feature = "test-util")]
-pub const fn stored_types(def: &mut TaskDef, types: &'static [crate::hooks::probe::StoredType]) {
+pub const fn stored_types(def: &mut TaskDef, types: &'static [StoredType]) {
     def.stored_types = types;
 }
 
-/// Records which arguments contain secrets.
-pub const fn secret_arguments(def: &mut TaskDef, names: &'static [&'static str]) {
-    def.secret_arguments = names;
+/// Records the signals for which a workflow waits.
+pub const fn signals(def: &mut TaskDef, signals: &'static [DescribeSignal]) {
+    def.signals = signals;
 }
 
 /// Marks a task without a body.

@@ -39,8 +39,7 @@ struct Missing {
 pub(super) fn reject(def: &TaskDef, payload: &[u8], decoded: &dyn Arguments, decode: Decoder) -> Result<(), String> {
     let has_objects = payload.get(1..).is_some_and(|rest| rest.contains(&b'{'));
     // A `FailedTask` is the only argument of its task, and has checked those in it by the definition of their own.
-    let is_failed_task = |written: &str| written.split(['<', ':', ' ']).any(|word| word == "FailedTask");
-    if !has_objects || matches!(def.argument_types, [(_, written, _)] if is_failed_task(written)) {
+    if !has_objects || matches!(def.argument_types, [only] if only.mentions("FailedTask")) {
         return Ok(());
     }
     // The real secrets were decoded, so this fails only for the application's own data that looks like one.
@@ -85,7 +84,7 @@ fn too_many(argument: &str) -> String {
 /// Encodes arguments, with their secrets as plain values.
 fn plain_text(arguments: &dyn Arguments) -> Option<String> {
     KEY_RING.sync_scope(KeyRing::unencrypted(), || {
-        String::from_utf8(secret::reveal(&arguments.encode().ok()?).ok()?.into_owned()).ok()
+        String::from_utf8(secret::reveal(&arguments.encode_with_defaults().ok()?).ok()?.into_owned()).ok()
     })
 }
 

@@ -122,7 +122,8 @@ impl Worker {
     ///
     /// # Errors
     /// - [`WorkerError::Registry`] if there is nothing to run, two tasks have the same name, a schedule or the
-    ///   [configuration](crate::Config) is invalid, or `app` lacks a task's state or has it twice.
+    ///   [configuration](crate::Config) is invalid, `app` lacks a task's state or has it twice, or a task has
+    ///   a secret and the client has no key ring.
     /// - [`WorkerError::Config`] if a setting is out of range.
     /// - `WorkerError::Subscriber` if a subscriber is invalid or has no server to read from.
     /// - [`WorkerError::Store`] if the [URL for subscribers](WorkerConfig::subscribe_url) is invalid.
@@ -135,6 +136,7 @@ impl Worker {
         }
         config.check().map_err(WorkerError::Config)?;
         registry.check_configured_names()?;
+        registry.check_key_ring(&client)?;
         let subscriptions = Subscriptions::new(subscribers, &states, &client, &config)?;
         keep_used_slots(&mut config, &registry, !subscriptions.is_empty()).map_err(WorkerError::Config)?;
         Ok(Self { client, registry, subscriptions, outboxes, services, states, config })

@@ -50,7 +50,7 @@ pub(crate) struct ManualWorker {
 /// Declares what must apply before the first claim: depth limits, and the definitions for the SQL interface.
 pub(crate) async fn declare_for_producers(client: &Client, registry: &Registry) -> Result<()> {
     if client.store().transactions().is_some() {
-        Part::new("test", ManifestPart::Definitions(registry.definitions())).declare(&**client.store()).await?;
+        Part::new("test", ManifestPart::Definitions(registry.definitions(client))).declare(&**client.store()).await?;
     }
     let bounded = registry.queue_limits().iter().filter(|(_, limits)| limits.max_depth.is_some());
     for queue in sorted_distinct(bounded.filter_map(|(name, _)| QueueName::new(name).ok())) {

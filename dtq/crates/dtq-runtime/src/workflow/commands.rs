@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::secret;
+use crate::task::comparison::Comparison;
 use crate::task::definition::TaskDef;
 
 /// Something that a workflow function asks for.
@@ -180,8 +181,11 @@ impl Invocation {
     pub(super) fn new(def: &TaskDef, tasks: &[NewTask], parts: Option<u32>) -> Self {
         let mut args: HashMap<String, Fingerprint> = HashMap::new();
         let mut secret_names = HashSet::new();
+        let comparison = Comparison::of(def.argument_types);
         for task in tasks {
-            let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(&task.payload).unwrap_or_default();
+            // A replay compares only the arguments that both calls have, so it must see a default too.
+            let payload = comparison.with_defaults(&task.payload);
+            let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(&payload).unwrap_or_default();
             for (name, value) in fields {
                 let value = value.get().as_bytes();
                 if stored_secrets::any(value) {

@@ -32,6 +32,8 @@ impl StepError {
 }
 
 /// The error returned when a signal cannot be sent.
+///
+/// With the `axum` feature, a route can return it with `?`. The response has its [status](Self::status_code).
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum SignalError {
@@ -61,17 +63,29 @@ pub enum SignalError {
         /// The task.
         id: TaskId,
     },
-    /// The workflow has 1,000 unread signals, and is not waiting for this one.
+    /// The workflow has accepted a signal with this name and [key](crate::SignalCall::idempotency_key), and another
+    /// value.
+    #[error(
+        "the signal was not sent: workflow {id} has accepted one with the same key and another value; give a different \
+         signal a different `idempotency_key`"
+    )]
+    #[non_exhaustive]
+    OtherValue {
+        /// The workflow.
+        id: TaskId,
+    },
+    /// The workflow has 1,000 unread signals and has never waited for this name, or it has 2,000.
     #[error(
         "the signal was not sent: workflow {id} has {MAX_UNREAD_SIGNALS} unread signals; check that it is running and \
-         that it waits for signals with these names"
+         that it waits for signals with these names, or run `signal drop {id} --name NAME`"
     )]
     #[non_exhaustive]
     TooManyUnread {
         /// The workflow.
         id: TaskId,
     },
-    /// The name is empty or longer than 256 bytes, or the value cannot be encoded as JSON of at most 64 KiB.
+    /// The name is empty or longer than 256 bytes, the key is empty or longer than 512 bytes, or the value cannot be
+    /// encoded as JSON of at most 64 KiB.
     #[error("the signal {name:?} was not sent: {detail}")]
     #[non_exhaustive]
     Invalid {

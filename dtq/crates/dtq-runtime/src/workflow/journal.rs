@@ -22,6 +22,9 @@ use super::saga::{Cleanup, CleanupRun, Ending, Saga};
 use super::command_tasks::CommandTasks;
 use super::entries::{Activation, Entry, Number, Position, Progress, Recorded, Reopening, unencodable};
 
+/// The length of [`Journal::awaited_signals`], which each write repeats.
+const MAX_AWAITED_SIGNALS: usize = 100;
+
 #[derive(Debug, Clone)]
 pub(super) struct ReceivedSignal {
     pub(super) at: Timestamp,
@@ -77,9 +80,15 @@ pub(super) struct Journal {
     pub(super) signals: BTreeMap<Position, ReceivedSignal>,
     /// The signals that a worker could not decode or decrypt. Another one may have received them since.
     pub(super) unreadable: BTreeSet<Position>,
-    /// The position of a request to drop the unreadable signals that no worker has carried out yet. It applies only to
-    /// the signals before it.
-    pub(super) drop_request: Option<Position>,
+    /// The requests to drop signals that no worker has carried out yet: those with a name, or else the unreadable ones.
+    /// Each applies only to the signals before it.
+    pub(super) drop_requests: BTreeMap<Position, Option<String>>,
+    /// The unread signals up to this position are kept as dead letters.
+    pub(super) kept_signals: Option<Position>,
+    /// The latest names for which the function has waited, oldest first.
+    pub(super) awaited_signals: VecDeque<String>,
+    /// Since when the worker has been running, by the store's clock. `None` in a test.
+    pub(super) up_since: Option<Timestamp>,
     /// The inline step for which the workflow has gone to its queue, and since when, unless one has started since.
     pub(super) yielded_for: Option<(Key, Timestamp)>,
     /// The steps that have become complete since the execution last looked.
@@ -249,7 +258,8 @@ impl Journal {
                 self.late_step_at = None;
             }
             HistoryEntry::OnFailure { name, task } => self.failure_tasks.push(FailureTask { at, name, id: task }),
-            HistoryEntry::DropSignals => self.drop_request = Some(position),
+            HistoryEntry::DropSignals => drop(self.drop_requests.insert(position, None)),
+            HistoryEntry::DropSignalsNamed(name) => drop(self.drop_requests.insert(position, Some(name))),
             HistoryEntry::RunNow => {
                 for tasks in self.tasks.values_mut() {
                     tasks.inline.values_mut().for_each(|attempts| attempts.due = attempts.due.min(at));
@@ -317,6 +327,7 @@ impl Journal {
             inline,
             unreadable,
             dropped_signals,
+            kept_signals,
             concludes,
             ending,
             losers,
@@ -351,8 +362,9 @@ impl Journal {
         }
         inline.into_iter().for_each(|entry| self.apply_inline(entry));
         self.unreadable.extend(unreadable);
+        self.kept_signals = kept_signals.or(self.kept_signals);
         if let Some(dropped) = dropped_signals {
-            self.drop_request = None;
+            self.drop_requests.clear();
             self.signals.retain(|position, _| !dropped.contains(position));
         }
     }
@@ -375,6 +387,14 @@ impl Journal {
 
     /// Uses up the number of a command, and starts to track its tasks.
     pub(super) fn add_command(&mut self, recorded: &Recorded, at: Timestamp) {
+        if let Command::Signal(name) = &recorded.command
+            && !self.awaited_signals.contains(name)
+        {
+            if self.awaited_signals.len() == MAX_AWAITED_SIGNALS {
+                self.awaited_signals.pop_front();
+            }
+            self.awaited_signals.push_back(name.clone());
+        }
         self.saga.add(recorded, at);
         self.add_tasks(recorded, recorded.command.is_step());
     }
@@ -587,11 +607,12 @@ impl Journal {
     ) -> (Entry, Vec<(Timestamp, HistoryEntry)>) {
         let mut carried_over = Vec::new();
         let mut unreadable = Vec::new();
-        let mut drop_request = self.drop_request;
+        let mut drop_requests = self.drop_requests.clone();
+        let request = |(_, name): (_, Option<String>)| {
+            (self.now, name.map_or(HistoryEntry::DropSignals, HistoryEntry::DropSignalsNamed))
+        };
         for (position, signal) in self.unread_signals() {
-            if drop_request.take_if(|request| *request < position).is_some() {
-                carried_over.push((self.now, HistoryEntry::DropSignals));
-            }
+            carried_over.extend(drop_requests.extract_if(..position, |_, _| true).map(request));
             let ReceivedSignal { at, name, value } = signal.clone();
             carried_over.push((at, HistoryEntry::Signal { name, value }));
             if self.unreadable.contains(&position) {
@@ -599,9 +620,7 @@ impl Journal {
                 unreadable.push(carried_over.len());
             }
         }
-        if drop_request.is_some() {
-            carried_over.push((self.now, HistoryEntry::DropSignals));
-        }
+        carried_over.extend(drop_requests.into_iter().map(request));
         if let Some(Cancellation { at, reason, force, .. }) = self.cancellation.clone() {
             carried_over.push((at, HistoryEntry::Cancel { reason, force }));
         }

@@ -3,6 +3,7 @@
 //! Results are received in the order in which they occurred, by the store's clock, even if no worker ran at the time.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::time::Duration;
 
 use dtq_core::types::Timestamp;
 
@@ -11,6 +12,10 @@ use super::commands::{Command, Length};
 use super::entries::{Number, Position, Received, Recorded};
 use super::futures::FutureId;
 use super::journal::Journal;
+
+/// How long after a timer is due a signal can still win against it. A workflow that is resumed later than this has been
+/// held up, as by an outage.
+const SIGNAL_GRACE: Duration = Duration::from_secs(10);
 
 /// A command whose future has neither completed nor been dropped.
 pub(super) struct Open {
@@ -132,7 +137,7 @@ impl Mailbox {
         Some((position, Received { command, signal: None }))
     }
 
-    /// Returns the first awaited signal, unless a timer was due before it was sent.
+    /// Returns the first awaited signal, unless a timer has lapsed before it was sent.
     fn first_signal(&self, journal: &Journal) -> Option<(Position, Received)> {
         for (&position, signal) in &journal.signals {
             if self.skipped.contains(&position) {
@@ -143,9 +148,11 @@ impl Mailbox {
                 && *name == signal.name
             {
                 let received = Received { command: *command, signal: Some(position) };
-                // A timer of zero length, as in `try_signal`, only asks whether a signal is waiting.
-                let is_poll = self.due_timer(journal).is_some_and(|(_, timer)| self.has_zero_length(timer));
-                return (is_poll || self.precedes_timer(signal.at, journal)).then_some((position, received));
+                let wins = self.due_timer(journal).is_none_or(|(due, timer)| {
+                    // A timer of zero length, as in `try_signal`, only asks whether a signal is waiting.
+                    self.has_zero_length(timer) || signal.at < due || is_in_grace(signal.at, due, journal)
+                });
+                return wins.then_some((position, received));
             }
         }
         None
@@ -184,4 +191,10 @@ impl Mailbox {
             .find(|number| journal.tasks.get(number).is_some_and(CommandTasks::has_succeeded))
             .map(|command| Received { command, signal: None })
     }
+}
+
+/// Returns true if a signal has arrived while this worker was about to fire a timer. Its sender was told that the
+/// workflow had not ended, and the timer may end it.
+fn is_in_grace(sent_at: Timestamp, due: Timestamp, journal: &Journal) -> bool {
+    journal.up_since.is_some_and(|since| since <= due) && sent_at.since(due) <= SIGNAL_GRACE
 }

@@ -7,16 +7,20 @@ use std::task::{Context, Poll};
 
 use dtq_core::internal::ids::unique_id;
 use dtq_core::internal::{codec, poll_or_keep};
-use dtq_core::store::{ActionOutcome, ActionRequest, SignalOutcome, SignalRequest, StoreError};
-use dtq_core::types::TaskId;
+use dtq_core::store::{ActionOutcome, ActionRequest, SignalKey, SignalOutcome, SignalRequest, StoreError};
+use dtq_core::types::{MAX_KEY_LEN, TaskId, stored_secrets};
 use futures_util::future::BoxFuture;
-use serde::Serialize;
-use serde_json::value::RawValue;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::value::{RawValue, to_raw_value};
 
 use super::errors::SignalError;
 use crate::client::action_call::Targets;
 use crate::client::current_options::CurrentOptions;
+use crate::client::validation::has_valid_key_length;
 use crate::client::{Client, Encoder, Handle, KeyQuery};
+use crate::hooks::probe::{StoredType, TypeOf};
+use crate::secret::{self, Secret};
 
 const MAX_NAME: usize = 256;
 /// The maximum size of a value in bytes. A workflow carries all unread signals over in one transition when it continues
@@ -73,6 +77,11 @@ impl<T> Clone for Signal<T> {
 
 dtq_core::impl_debug!(Signal<T>(self.name));
 
+/// Returns the name of a signal and the type of its value, for generated code.
+pub fn describe_signal<T: DeserializeOwned>(signal: &Signal<T>) -> (String, StoredType) {
+    (signal.name().to_owned(), TypeOf::<T>::STORED)
+}
+
 /// Checks the name of a signal, and encodes its value.
 pub(crate) fn encode<T: Serialize>(name: &str, value: &T) -> Result<Box<RawValue>, String> {
     if name.is_empty() || name.len() > MAX_NAME {
@@ -86,6 +95,48 @@ pub(crate) fn encode<T: Serialize>(name: &str, value: &T) -> Result<Box<RawValue
         ));
     }
     codec::decode(&json)
+}
+
+/// The stored form of a value that is secret as a whole, whatever type its workflow reads.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Sealed<T> {
+    #[serde(rename = "$sealed")]
+    value: T,
+}
+
+/// Returns the stored value and the key of a signal. Uses the key ring of the scope.
+fn protect(
+    name: &str,
+    value: Box<RawValue>,
+    key: Option<&str>,
+    is_sealed: bool,
+) -> Result<(Box<RawValue>, Option<SignalKey>), String> {
+    if key.is_some_and(|key| !has_valid_key_length(key)) {
+        return Err(format!("its idempotency key must be 1 to {MAX_KEY_LEN} bytes long"));
+    }
+    let key = key.map(|key| {
+        let json = value.get().as_bytes();
+        let (sealed, typed) = (secret::hashes_of_plaintext(json), secret::hashes(json));
+        // The repeat may come from a sender that knows more, or less, about the type.
+        let (mut hashes, other_form) = if is_sealed { (sealed, typed) } else { (typed, sealed) };
+        hashes.others.extend(other_form.others.into_iter().chain([other_form.own]));
+        SignalKey::new(name, key, hashes)
+    });
+    if !is_sealed {
+        return Ok((value, key));
+    }
+    Ok((to_raw_value(&Sealed { value: Secret::new(value) }).map_err(|error| error.to_string())?, key))
+}
+
+/// Returns a value as its sender has written it. Uses the key ring of the scope.
+pub(super) fn unseal(stored: &RawValue) -> Result<Box<RawValue>, String> {
+    match serde_json::from_str::<Sealed<&RawValue>>(stored.get()) {
+        Ok(Sealed { value }) if stored_secrets::any(value.get().as_bytes()) => {
+            codec::decode(&secret::reveal(value.get().as_bytes()).map_err(|error| error.to_string())?)
+        }
+        _ => Ok(stored.to_owned()),
+    }
 }
 
 /// The workflow that receives a signal.
@@ -121,12 +172,15 @@ impl Recipient {
 ///
 /// # Cancel safety
 /// Awaiting it is not cancel safe. If you drop it after it was first polled, the signal may or may not have been sent,
-/// and signals are not deduplicated across calls.
+/// so give it an [idempotency key](Self::idempotency_key) if you will send it again.
 #[must_use = "a signal is not sent until it is awaited"]
 pub struct SignalCall<T> {
     recipient: Recipient,
     name: String,
     value: T,
+    key: Option<String>,
+    /// True if the whole value is stored as a secret.
+    is_sealed: bool,
     /// Whether the recipient is a workflow, if that is known without the store.
     pub(super) is_workflow: Option<bool>,
     /// The request in flight.
@@ -138,11 +192,28 @@ pub(crate) struct EncodedSignal {
     pub(crate) recipient: Recipient,
     pub(crate) name: String,
     pub(crate) value: Box<RawValue>,
+    pub(crate) key: Option<SignalKey>,
 }
 
 impl<T: Serialize> SignalCall<T> {
     pub(crate) fn new(recipient: Recipient, signal: Signal<T>, value: T) -> Self {
-        Self { recipient, name: signal.name.into_owned(), value, is_workflow: None, request: None }
+        let name = signal.name.into_owned();
+        Self { recipient, name, value, key: None, is_sealed: false, is_workflow: None, request: None }
+    }
+
+    /// Sets an idempotency key of 1 to 512 bytes, such as the id of a webhook's event, so that the workflow gets the
+    /// signal once however often it is sent.
+    ///
+    /// The key belongs to one workflow and one name of a signal, and is remembered for 90 days. The same signal again
+    /// returns `Ok`, even after the workflow has ended. One with another value fails with [`SignalError::OtherValue`].
+    pub fn idempotency_key(self, key: impl Into<String>) -> Self {
+        Self { key: Some(key.into()), ..self }
+    }
+
+    /// Stores the whole value as a secret, because the sender does not know which parts of it are secret.
+    #[doc(hidden)]
+    pub fn sealed(self) -> Self {
+        Self { is_sealed: true, ..self }
     }
 
     /// Checks and encodes the signal. Opens no store.
@@ -150,10 +221,13 @@ impl<T: Serialize> SignalCall<T> {
         if let (Some(false), Recipient::Id(_, id)) = (self.is_workflow, &self.recipient) {
             return Err(SignalError::NotAWorkflow { id: id.clone() });
         }
-        let value = Encoder::of(self.recipient.targets().place.client.as_ref())
-            .and_then(|encoder| encoder.with_secrets(|| encode(&self.name, &self.value)));
-        let value = value.map_err(|detail| SignalError::Invalid { name: self.name.clone(), detail })?;
-        Ok(EncodedSignal { recipient: self.recipient.clone(), name: self.name.clone(), value })
+        let encoded = Encoder::of(self.recipient.targets().place.client.as_ref()).and_then(|encoder| {
+            encoder.with_secrets(|| {
+                protect(&self.name, encode(&self.name, &self.value)?, self.key.as_deref(), self.is_sealed)
+            })
+        });
+        let (value, key) = encoded.map_err(|detail| SignalError::Invalid { name: self.name.clone(), detail })?;
+        Ok(EncodedSignal { recipient: self.recipient.clone(), name: self.name.clone(), value, key })
     }
 }
 
@@ -192,6 +266,7 @@ impl EncodedSignal {
             id: unique_id().simple().to_string(),
             name: self.name,
             value: self.value,
+            key: self.key,
         };
         signal_result(client.store().signal(request).await?, id)
     }
@@ -206,6 +281,7 @@ async fn is_plain_task(client: &Client, id: &TaskId) -> Result<bool, StoreError>
 pub(crate) fn signal_result(outcome: SignalOutcome, id: TaskId) -> Result<(), SignalError> {
     match outcome {
         SignalOutcome::Stored => Ok(()),
+        SignalOutcome::OtherValue => Err(SignalError::OtherValue { id }),
         SignalOutcome::Finished(status) => Err(SignalError::Finished { id, status }),
         SignalOutcome::NotAWorkflow => Err(SignalError::NotAWorkflow { id }),
         SignalOutcome::TooMany => Err(SignalError::TooManyUnread { id }),
@@ -216,14 +292,16 @@ pub(crate) fn signal_result(outcome: SignalOutcome, id: TaskId) -> Result<(), Si
 impl Client {
     /// Sends a signal to a [workflow](crate::Flow), which receives it with [`Flow::signal`](crate::Flow::signal).
     ///
-    /// The workflow keeps the signal until it waits for it. A dead letter receives it after its requeue.
+    /// The workflow keeps the signal until it waits for it. A dead letter receives it after its requeue. If the
+    /// workflow succeeds without reading it, the signal becomes a dead letter named `dtq.unread_signal`.
     ///
     /// # Errors
     /// Awaiting the call returns:
     ///
     /// - [`SignalError::Finished`] or [`SignalError::NotFound`] if the workflow has ended or is unknown.
     /// - [`SignalError::NotAWorkflow`] if its workers define the task as an ordinary one.
-    /// - [`SignalError::TooManyUnread`] if the workflow has 1,000 unread signals, and is not waiting for this one.
+    /// - [`SignalError::TooManyUnread`] if the workflow has 1,000 unread signals, and has never waited for this name.
+    /// - [`SignalError::OtherValue`] if its [key](SignalCall::idempotency_key) belongs to a signal with another value.
     /// - [`SignalError::Invalid`] if the name is invalid, or the value cannot be encoded in 64 KiB of JSON.
     /// - [`SignalError::Store`] if the store fails.
     pub fn signal<T: Serialize>(&self, workflow: &TaskId, signal: Signal<T>, value: T) -> SignalCall<T> {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use dtq_core::build;
+use dtq_core::internal::canonical;
 use dtq_core::store::{ActionOutcome, ActionRequest, HistoryEntry, RequeueFrom, RequeueMode, Target, TaskAction};
 use dtq_core::types::{AuditAction, ErrorKind, EventKind, Failure, Policy, Status, Timestamp};
 use rusqlite::{named_params, params};
@@ -91,12 +92,13 @@ fn act_on_task(txn: &mut QueueTxn<'_>, request: &ActionRequest, target: &Target)
             promote_task(txn, &head)?;
         }
         TaskAction::Change(changes) => change_task(txn, head, changes)?,
-        TaskAction::DropSignals => {
-            txn.append(head.seq, &HistoryEntry::DropSignals)?;
+        TaskAction::DropSignals(name) => {
+            txn.append(head.seq, &name.clone().map_or(HistoryEntry::DropSignals, HistoryEntry::DropSignalsNamed))?;
             txn.wake(head.seq)?;
         }
-        TaskAction::Requeue { payload, mode, .. } => {
-            requeue(txn, &head, payload.as_deref(), *mode)?;
+        TaskAction::Requeue { payload, payload_hash, mode, .. } => {
+            let hash = |payload| payload_hash.unwrap_or_else(|| canonical::payload_hash(payload));
+            requeue(txn, &head, payload.as_deref().map(|payload| (payload, hash(payload))), *mode)?;
             if *mode == RequeueMode::Cancel
                 && let Some(head) = txn.by_row(head.seq)?
             {
@@ -177,10 +179,10 @@ fn refusal(txn: &QueueTxn<'_>, head: &Head, action: &TaskAction, target: &Target
             }
         }
         TaskAction::Change(changes) => refusal_of_change(head, changes, txn.now),
-        TaskAction::DropSignals => {
+        TaskAction::DropSignals(name) => {
             if head.status.is_terminal() {
                 invalid_status
-            } else if txn.has_unreadable_signals(head)? {
+            } else if name.is_some() && txn.has_unread_signals(head)? || txn.has_unreadable_signals(head)? {
                 None
             } else {
                 Some(ActionOutcome::NoUnreadableSignals)
@@ -248,11 +250,17 @@ pub(super) fn finished_at(txn: &QueueTxn<'_>, head: &Head) -> JobResult<Timestam
     txn.conn.query_one(sql, [head.seq], |row| row.get(0).map(Timestamp::from_millis))
 }
 
-/// Returns a finished task to the end of its priority level. The record of its attempts is kept.
-pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]>, mode: RequeueMode) -> JobResult<()> {
+/// Returns a finished task to the end of its priority level. The record of its attempts is kept. A new payload
+/// comes with its hash.
+pub(super) fn requeue(
+    txn: &mut QueueTxn<'_>,
+    head: &Head,
+    payload: Option<(&[u8], u64)>,
+    mode: RequeueMode,
+) -> JobResult<()> {
     txn.uncount_record(head);
     txn.reassign_keys(head)?;
-    let must_wait = head.flags.is_ordered() && txn.would_follow(head)?;
+    let must_wait = head.flags.is_ordered() && txn.rejoin_order(head.seq)?;
     let sequence = txn.queue.next_sequence();
     let key = if head.flags.is_started_workflow() { RESUMED | sequence } else { head.last_place(sequence) };
     let key = if must_wait { key } else { txn.park_if_needed(head, key)? };
@@ -279,9 +287,8 @@ pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]
         ":cleared": cleared.bits(),
     };
     txn.conn.execute(sql, params)?;
-    if let Some(payload) = payload {
-        txn.set_payload(head.seq, payload)?;
-        txn.conn.execute("UPDATE workflows SET first_call = NULL WHERE task = ?1", [head.seq])?;
+    if let Some((payload, hash)) = payload {
+        txn.set_call(head.seq, payload, hash)?;
     }
     if restart || payload.is_some() {
         txn.drop_checkpoint(head)?;
@@ -296,9 +303,6 @@ pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]
     }
     txn.queue.count_transition(None, Status::Queued);
     txn.queue.event(EventKind::Requeued, 1, head.id());
-    if head.flags.is_ordered() {
-        txn.rejoin_order(head.seq)?;
-    }
     if must_wait {
         let requeued = Head {
             status: Status::Queued,
@@ -331,9 +335,10 @@ pub(super) fn purge(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<()> {
     txn.delete(head)
 }
 
-fn discard(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<()> {
+pub(super) fn discard(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<()> {
     uncount_dead_letter(txn, head);
-    let sql = "UPDATE tasks SET status = ?2, discarded_at = ?3, key = ?4 WHERE seq = ?1";
-    txn.conn.execute(sql, params![head.seq, DISCARDED, txn.now.as_millis(), head.place()])?;
+    let sql = "UPDATE tasks SET status = ?2, discarded_at = ?3, key = max(dead_place, ?4) WHERE seq = ?1";
+    let retention_end = finished_at(txn, head)?.plus(head.policy.retention).as_millis();
+    txn.conn.execute(sql, params![head.seq, DISCARDED, txn.now.as_millis(), retention_end])?;
     if head.flags.is_ordered() { txn.leave_order(head.seq) } else { Ok(()) }
 }

@@ -12,6 +12,8 @@ use dtq_core::types::{
 };
 use rusqlite::params;
 
+use super::actions;
+use super::listing::last_failure;
 use super::task_keys::Kind;
 use super::transitions::TaskEnd;
 use crate::errors::JobResult;
@@ -60,25 +62,49 @@ pub(super) fn within_depth(
 
 /// Returns the reply for a task if another task has its idempotency key.
 fn duplicate(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<Option<EnqueueOutcome>> {
-    if let Some(idempotency) = &task.idempotency
-        && let Some((owner, Some(head))) = txn.owner_for(&task.task, Kind::Idempotency, &idempotency.key)?
-    {
-        let id = owner.task.in_queue(&task.queue);
-        let other_arguments = txn.differs(owner.task, &task.payload)?;
-        let is_in_progress = !head.status.is_terminal();
-        if is_in_progress {
-            txn.join(&head, task)?;
-        }
-        let conflict = if task.merge_key().is_some() {
-            None
-        } else if head.status.is_unsuccessful() {
-            Some(KeyConflict::Ended(head.status))
-        } else {
-            other_arguments.then_some(KeyConflict::OtherArguments)
-        };
-        return Ok(Some(EnqueueOutcome::of_key(id, other_arguments, is_in_progress, conflict)));
+    let Some(head) = idempotency_owner(txn, task)? else { return Ok(None) };
+    let is_foreign = task.submitter.is_some()
+        && txn
+            .conn
+            .exists("SELECT 1 FROM tasks WHERE seq = ?1 AND submitter IS NOT ?2", params![head.seq, task.submitter])?;
+    if task.replaces_failed && head.status.is_unsuccessful() && !is_foreign {
+        return Ok(None);
     }
-    Ok(None)
+
+    let other_arguments = txn.differs(head.id(), &task.payload_hashes())?;
+    let in_progress = !head.status.is_terminal();
+    let conflict = if is_foreign {
+        Some(KeyConflict::OtherCaller)
+    } else if task.merge_key().is_some() {
+        None
+    } else if head.status.is_unsuccessful() {
+        Some(KeyConflict::Ended(head.status))
+    } else if other_arguments {
+        Some(KeyConflict::OtherArguments)
+    } else {
+        (in_progress && is_being_cancelled(&head)).then_some(KeyConflict::BeingCancelled)
+    };
+    if in_progress && conflict.is_none() {
+        txn.join(&head, task)?;
+    }
+    Ok(Some(EnqueueOutcome::of_key(head.id().in_queue(&task.queue), other_arguments, in_progress, conflict)))
+}
+
+fn idempotency_owner(txn: &QueueTxn<'_>, task: &NewTask) -> JobResult<Option<Head>> {
+    let Some(idempotency) = &task.idempotency else { return Ok(None) };
+    Ok(txn.owner_for(&task.task, Kind::Idempotency, &idempotency.key)?.and_then(|(_, head)| head))
+}
+
+/// Discards the dead letter of a task whose idempotency key the task `heir` has taken, unless it may owe a cleanup.
+fn retire(txn: &mut QueueTxn<'_>, old: &Head, heir: i64) -> JobResult<()> {
+    let owes_cleanups = last_failure(txn.conn, old.seq)?.is_some_and(|failure| old.may_owe_cleanups(failure.kind));
+    if old.status != Status::DeadLettered || old.discarded || owes_cleanups {
+        return Ok(());
+    }
+    if old.flags.holds_group() {
+        txn.inherit_position(heir, old.seq)?;
+    }
+    actions::discard(txn, old)
 }
 
 /// Returns the reply for a task if another task has one of its keys.
@@ -107,20 +133,25 @@ pub(super) fn task_of_key(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<O
         txn.join(head, task)?;
     }
     let id = owner.task.in_queue(&task.queue);
-    let other_arguments = txn.differs(owner.task, &task.payload)?;
+    let other_arguments = txn.differs(owner.task, &task.payload_hashes())?;
     let conflict = is_cancelled.then_some(KeyConflict::BeingCancelled);
-    Ok(Some(EnqueueOutcome::of_key(id, other_arguments, is_cancelled, conflict)))
+    Ok(Some(EnqueueOutcome::of_key(id, other_arguments, false, conflict)))
 }
 
 /// Keeps a call as a dead letter, because its caller is gone and the task `owner` has its key. See [`KeyConflict`].
 pub(super) fn keep_refused(txn: &mut QueueTxn<'_>, call: &NewTask, owner: &TaskId) -> JobResult<()> {
+    let message = format!(
+        "its key belongs to task {owner}, which has other arguments or has not succeeded; requeue it to run it anyway"
+    );
+    keep_as_dead_letter(txn, call, message)
+}
+
+/// Stores a call as a dead letter with this error message.
+pub(super) fn keep_as_dead_letter(txn: &mut QueueTxn<'_>, call: &NewTask, message: String) -> JobResult<()> {
     let policy = build!(Policy { ttl: None, dead_letter: true, ..call.policy });
     let (idempotency, unique, ordered, on_failure, delay) = Default::default();
     let id = insert(txn, &build!(NewTask { policy, idempotency, unique, ordered, on_failure, delay, ..call.clone() }))?;
     let Some(head) = txn.find_task(&id)? else { return Ok(()) };
-    let message = format!(
-        "its key belongs to task {owner}, which has other arguments or has not succeeded; requeue it to run it anyway"
-    );
     let failure = Some(Failure::new(ErrorKind::Permanent, message));
     txn.finish(&head, &TaskEnd::by_store(&head, Status::DeadLettered, failure)).map(drop)
 }
@@ -178,6 +209,7 @@ pub(super) fn insert(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<TaskId
     if status == Status::Queued && key >= PARKED {
         txn.enter_lane(seq, key & !PARKED, &task.task, task.group.as_deref())?;
     }
+    let replaced = if task.replaces_failed { idempotency_owner(txn, task)? } else { None };
     if task.has_keys() {
         txn.assign_keys(id, task)?;
     }
@@ -191,6 +223,9 @@ pub(super) fn insert(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<TaskId
     txn.queue.event(EventKind::Queued, 1, id);
     if status != Status::Queued {
         txn.queue.wakes.due_at(key);
+    }
+    if let Some(old) = replaced {
+        retire(txn, &old, seq)?;
     }
     Ok(id.in_queue(&task.queue))
 }

@@ -26,6 +26,8 @@ struct RecordColumns {
     discarded_at: Option<Timestamp>,
     first_claimed_at: Option<Timestamp>,
     on_failure: Option<FailureHandler>,
+    order: Option<String>,
+    submitter: Option<String>,
 }
 
 /// Returns the record of a task.
@@ -33,8 +35,9 @@ pub(super) fn get(view: &View<'_>, id: &TaskId) -> JobResult<Option<Record>> {
     let sql = concat!(
         "SELECT ",
         head_and_body!(),
-        ", finished_at, result, requeues, earlier, discarded_at, first_claimed, on_failure, payload FROM tasks
-           WHERE seq = ?1 AND (SELECT name FROM queues WHERE id = queue) = ?2"
+        ", finished_at, result, requeues, earlier, discarded_at, first_claimed, on_failure, payload, submitter,
+           (SELECT name FROM group_order WHERE task = seq AND is_key = 0) AS order_name
+         FROM tasks WHERE seq = ?1 AND (SELECT name FROM queues WHERE id = queue) = ?2"
     );
     let read = |row: &Row<'_>| Ok((Head::read(row)?, Body::read(row)?, RecordColumns::read(row)?));
     let local = LocalId::of(id);
@@ -67,6 +70,8 @@ pub(super) fn get(view: &View<'_>, id: &TaskId) -> JobResult<Option<Record>> {
         parent: steps::parent(view.conn, &head)?.map(|(workflow, _)| workflow),
         blocked_by: super::order::blocker(view.conn, &head)?.map(|first| first.in_queue(id.queue())),
         is_ordered: head.flags.is_ordered() && !head.flags.merges_calls(),
+        order: columns.order,
+        submitter: columns.submitter,
         is_shared: head.flags.is_shared(),
         step_kind: head.flags.step_kind(),
         step_deadline: body.deadline.map(|at| StepDeadline {
@@ -96,6 +101,8 @@ impl RecordColumns {
             finished_at: Timestamp::from_millis(row.get("finished_at")?),
             result,
             payload: row.get("payload")?,
+            order: row.get("order_name")?,
+            submitter: row.get("submitter")?,
             requeues: count_at(row, "requeues")?,
             earlier: count_at(row, "earlier")?,
             discarded_at: row.get::<Option<i64>>("discarded_at")?.map(Timestamp::from_millis),

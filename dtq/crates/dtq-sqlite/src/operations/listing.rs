@@ -21,7 +21,7 @@ const BYTES_PER_TASK: u64 = 64 << 10;
 /// The columns of a [`TaskSummary`]. `?2` is the length of the payload preview.
 macro_rules! summary_columns {
     () => {
-        concat!(head!(), ", name, finished_at, requeues, substr(payload, 1, ?2) AS preview, meta, grp")
+        concat!(head!(), ", name, finished_at, requeues, substr(payload, 1, ?2) AS preview, meta, grp, dead_place")
     };
 }
 
@@ -87,9 +87,9 @@ pub(super) fn list(view: &View<'_>, query: &TaskQuery) -> JobResult<ListedTasks>
             page.next = Some(last.to_string());
             break;
         }
-        let (task, head) = read_task(view, query, seq)?;
+        let (task, head, place) = read_task(view, query, seq)?;
         examined += 1 + head.payload_len / BYTES_PER_TASK;
-        last = Cursor { key: head.place(), seq };
+        last = Cursor { key: place, seq };
         if head.is_past_retention(view.now) {
             break;
         }
@@ -116,11 +116,14 @@ fn source<'a>(view: &View<'_>, query: &'a TaskQuery) -> JobResult<(&'static str,
     Ok((if query.only_unfinished_sagas { sagas } else { "WHERE ?6 IS NULL" }, None))
 }
 
-fn read_task(view: &View<'_>, query: &TaskQuery, seq: i64) -> JobResult<(TaskSummary, Head)> {
+/// Also returns the task's key in a [`Cursor`].
+fn read_task(view: &View<'_>, query: &TaskQuery, seq: i64) -> JobResult<(TaskSummary, Head, i64)> {
     let sql = concat!("SELECT ", summary_columns!(), " FROM tasks WHERE seq = ?1");
     view.conn.query_one(sql, params![seq, sql_int(TaskSummary::PAYLOAD_PREVIEW)], |row| {
         let head = Head::read(row)?;
-        Ok((summary(view, query, row, &head)?, head))
+        let dead_place = row.get::<Option<i64>>(col!("dead_place"))?.filter(|_| head.status == Status::DeadLettered);
+        let place = dead_place.unwrap_or(head.place());
+        Ok((summary(view, query, row, &head)?, head, place))
     })
 }
 
@@ -129,8 +132,8 @@ fn read_task(view: &View<'_>, query: &TaskQuery, seq: i64) -> JobResult<(TaskSum
 /// The key of a running task changes with each renewal. Running tasks are therefore sorted by the order in which they
 /// were enqueued; there are no more of them than the workers have slots.
 ///
-/// Parked tasks are in another part of the index than other ready tasks, and so are dead letters that do not expire.
-/// The query reads each part only as far as the page needs.
+/// Parked tasks are in another part of the index than other ready tasks. The query reads each part only as far as the
+/// page needs. Dead letters have their own order and index.
 ///
 /// Parameters: `?1` the queue, `?2` the status, `?3` and `?4` the [`Cursor`], `?5` the limit, `?6` that of the
 /// [`source`], and `?7` a key up to which all tasks have expired.
@@ -146,7 +149,11 @@ fn statement(query: &TaskQuery, newest_first: bool, source: &str) -> String {
     match query.status {
         // `+ 0` keeps the planner from reading all tasks in the order of the primary key.
         Status::Running => part(&format!("seq + 0 {sign} ?4"), &format!("seq + 0{order}")),
-        Status::Queued | Status::DeadLettered => {
+        Status::DeadLettered => part(
+            &format!("status = 8 AND (dead_place, seq) {sign} (?3, ?4)"),
+            &format!("dead_place{order}, seq{order}"),
+        ),
+        Status::Queued => {
             // One bound of each part is the position itself, limited to that part. The index then serves both bounds.
             let (ready_bound, parked_bound) = if newest_first {
                 (String::new(), format!("key >= {PARKED} AND "))

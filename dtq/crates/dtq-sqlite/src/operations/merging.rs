@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dtq_core::internal::codec::json;
 use dtq_core::store::{EnqueueOutcome, Transition};
+use dtq_core::types::PayloadHashes;
 use dtq_core::types::{
     ErrorKind, EventKind, NewTask, Priority, Status, Timestamp, UniqueMode, attempt_limit, stored_secrets,
 };
@@ -34,7 +35,7 @@ impl QueueTxn<'_> {
         }
         self.assign_merged_key(id, call)?;
         self.set_latest_call(id, call)?;
-        Ok(Some(EnqueueOutcome::Existing { id: id.in_queue(&call.queue), other_arguments: false }))
+        Ok(Some(EnqueueOutcome::Existing { id: id.in_queue(&call.queue), other_arguments: false, in_progress: false }))
     }
 
     /// Returns the task that a successor waits for, if a call may change it.
@@ -77,8 +78,9 @@ impl QueueTxn<'_> {
             (None, _) => self.set_due(&head, own_due)?,
         }
 
-        let sql = "UPDATE tasks SET payload = ?2, meta = ?3 WHERE seq = ?1";
-        self.conn.execute(sql, params![head.seq, &call.payload[..], stored_metadata(call)])?;
+        let sql = "UPDATE tasks SET payload = ?2, meta = ?3, payload_hash = ?4 WHERE seq = ?1";
+        let hash = call.payload_hashes().own.cast_signed();
+        self.conn.execute(sql, params![head.seq, &call.payload[..], stored_metadata(call), hash])?;
         if !continues {
             self.drop_checkpoint(&head)?;
         }
@@ -87,7 +89,7 @@ impl QueueTxn<'_> {
 
     /// Returns true if a task has a checkpoint that is valid for these arguments.
     fn continues(&self, head: &Head, payload: &[u8]) -> JobResult<bool> {
-        Ok(head.flags.has_checkpoint() && !self.differs(head.id(), payload)?)
+        Ok(head.flags.has_checkpoint() && !self.differs(head.id(), &PayloadHashes::of(payload))?)
     }
 
     /// Returns true if a task has a checkpoint and the same arguments as its successor, and so is not superseded. It
@@ -110,7 +112,7 @@ impl QueueTxn<'_> {
 
     /// Returns the longest backoff after the failed attempt of a task, or `None` if `payload` has the same arguments.
     fn max_backoff(&self, failed: &Head, payload: &[u8]) -> JobResult<Option<Duration>> {
-        let may_differ = stored_secrets::any(payload) || self.differs(failed.id(), payload)?;
+        let may_differ = stored_secrets::any(payload) || self.differs(failed.id(), &PayloadHashes::of(payload))?;
         let backoff = Duration::from_secs(2_u64.saturating_pow(failed.attempt.saturating_sub(1)));
         Ok(if may_differ { Some(backoff.min(MAX_CHANGED_BACKOFF)) } else { None })
     }

@@ -1,6 +1,9 @@
 //! Ordered groups. Only the first unfinished task of such a group is ready, running or delayed. The others are
 //! `waiting`, so no retry, release or reclaim can change the order.
 //!
+//! A requeued task returns to its *place*. If a later task is already at the front, that one is *pinned* there until it
+//! ends.
+//!
 //! The tasks with a unique key that merges calls form such a group, too.
 //!
 //! With `OnDeadLetter::Hold`, a dead letter keeps its position and *holds* the group until it is requeued, discarded or
@@ -63,32 +66,42 @@ impl QueueTxn<'_> {
     /// Adds a new task to the end of its group.
     pub(super) fn join_order(&mut self, seq: i64, task: &NewTask) -> JobResult<()> {
         let position = self.queue.next_sequence();
-        let sql = "INSERT INTO group_order (task, name, grp, is_key, queue, position) VALUES (?1, ?2, ?3, ?4, ?5, ?6)
-                   ON CONFLICT DO NOTHING";
+        let sql = "INSERT INTO group_order (task, name, grp, is_key, queue, position, place)
+                   VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?6) ON CONFLICT DO NOTHING";
         let OrderedGroup { name, group, is_key } = OrderedGroup::of(task);
         self.conn.execute(sql, params![seq, name, group, is_key, self.queue.id, position])
     }
 
-    /// Returns a requeued task to its group: to the front if it held the group, else to the end.
-    pub(super) fn rejoin_order(&mut self, seq: i64) -> JobResult<()> {
-        let position = self.queue.next_sequence();
-        let sql = "UPDATE group_order SET position = coalesce(position, ?2), held_until = NULL WHERE task = ?1";
-        self.conn.execute(sql, [seq, position])?;
-        self.reopen_latest_call(seq)
+    /// Returns a requeued task to its place in its group. Returns true if it must wait for another one.
+    pub(super) fn rejoin_order(&mut self, seq: i64) -> JobResult<bool> {
+        let Some(group) = self.group_of(seq)? else { return Ok(false) };
+        if let Some(first) = self.first_in_order(&group)?.filter(|first| !first.status.is_terminal()) {
+            self.conn.execute("UPDATE group_order SET position = 0 WHERE task = ?1", [first.seq])?;
+        }
+        let sql = "UPDATE group_order SET position = coalesce(position, place, ?2), held_until = NULL WHERE task = ?1";
+        self.conn.execute(sql, [seq, self.queue.next_sequence()])?;
+        self.reopen_latest_call(seq)?;
+        Ok(!self.is_first(seq)?)
     }
 
-    /// Returns true if a finished task would have to wait for another one after [`Self::rejoin_order`].
-    pub(super) fn would_follow(&self, head: &Head) -> JobResult<bool> {
-        let Some(group) = self.group_of(head.seq)? else { return Ok(false) };
-        Ok(self.first_in_order(&group)?.is_some_and(|first| first.seq != head.seq))
+    /// Gives a new task the position of a dead letter, if they are in the same group.
+    pub(super) fn inherit_position(&self, heir: i64, old: i64) -> JobResult<()> {
+        if self.group_of(heir)? != self.group_of(old)? {
+            return Ok(());
+        }
+        let sql = "UPDATE group_order SET (position, place) = (SELECT position, place FROM group_order WHERE task = ?2)
+                   WHERE task = ?1";
+        self.conn.execute(sql, [heir, old])
     }
 
     /// Called when an ordered task finishes. `delete_at` is the end of its retention.
     pub(super) fn finish_in_order(&mut self, head: &Head, status: Status, delete_at: Option<i64>) -> JobResult<()> {
         if status == Status::DeadLettered && head.flags.holds_group() {
-            return self
-                .conn
-                .execute("UPDATE group_order SET held_until = ?2 WHERE task = ?1", params![head.seq, delete_at]);
+            let sql = "UPDATE group_order SET position = coalesce(place, position),
+                           held_until = (SELECT dead_place FROM tasks WHERE seq = task) WHERE task = ?1";
+            self.conn.execute(sql, [head.seq])?;
+            // If it was pinned, an earlier task is first now.
+            return self.check_front(head.seq);
         }
         self.leave_order(head.seq)?;
         self.keep_latest_call(head.seq, delete_at.unwrap_or(0))
@@ -105,6 +118,10 @@ impl QueueTxn<'_> {
     pub(super) fn leave_order(&mut self, seq: i64) -> JobResult<()> {
         let sql = "UPDATE group_order SET position = NULL, held_until = NULL WHERE task = ?1";
         self.conn.execute(sql, [seq])?;
+        self.check_front(seq)
+    }
+
+    fn check_front(&mut self, seq: i64) -> JobResult<()> {
         if let Some(group) = self.group_of(seq)? {
             self.follow_ups.left_groups.push((self.queue.name.clone(), group));
         }
@@ -181,7 +198,7 @@ pub(super) fn held_groups(conn: &Connection, queue: i64, name: &QueueName) -> Jo
     let count = conn.query_one(&format!("SELECT count(*) {holds}"), [queue], |row| row.get::<u64>(0))?;
 
     let sql = format!(
-        "SELECT seq, priority, enqueued_at, own.name, own.grp, finished_at, (SELECT count(*) - 1 FROM {SAME_GROUP})
+        "SELECT seq, priority, enqueued_at, tasks.name, own.grp, finished_at, (SELECT count(*) - 1 FROM {SAME_GROUP})
          {holds} ORDER BY held_until LIMIT ?2"
     );
     let read = |row: &Row<'_>| {

@@ -5,7 +5,6 @@
 use std::time::Duration;
 
 use dtq_core::build;
-use dtq_core::internal::canonical::payload_hash;
 use dtq_core::store::{PRUNED_RESULT, PruneReport, PruneRequest, SMALL_PAYLOAD};
 use dtq_core::types::{AuditAction, Idempotency, Policy, QueueName, Status};
 use rusqlite::{named_params, params};
@@ -21,7 +20,7 @@ use crate::transaction::{QueueTxn, Txn, View};
 const MAX_TASKS: usize = 1024;
 const MAX_BYTES: u64 = 4 << 20;
 
-/// The start of a payload that was pruned.
+/// The start of a payload that was pruned, which is a JSON string with its hash.
 const PRUNED: &str = "\"pruned:";
 
 /// The codes of the statuses whose records may be pruned.
@@ -40,7 +39,8 @@ const RECORD_OVERHEAD: u64 = 150;
 
 fn has_default_retention(head: &Head) -> bool {
     let retention = head.policy.retention;
-    retention == Policy::DEFAULT.retention || head.keyed && retention == Idempotency::DEFAULT_KEEP
+    let is_default = retention == Policy::DEFAULT.retention || head.keyed && retention == Idempotency::DEFAULT_KEEP;
+    is_default && !head.policy.keeps_record
 }
 
 /// Returns the bytes that pruning frees of a task that is ending, or `None` if it may not be pruned.
@@ -69,7 +69,7 @@ fn prunable_size(txn: &QueueTxn<'_>, head: &Head, end: &TaskEnd<'_>) -> JobResul
 fn prune(txn: &mut QueueTxn<'_>, records: Vec<Head>) -> JobResult<()> {
     for head in records {
         if head.keyed {
-            let payload = txn.pruned_call(head.seq)?;
+            let payload = format!("{PRUNED}{:016x}\"", txn.hash_of(head.seq)?.unwrap_or_default()).into_bytes();
             let sql = "UPDATE tasks SET payload = ?2, result = iif(length(result) > ?3, ?4, result), prunable = ?5
                        WHERE seq = ?1";
             txn.conn.execute(sql, params![head.seq, payload, SMALL_PAYLOAD, PRUNED_RESULT, NOT_PRUNABLE])?;
@@ -79,22 +79,6 @@ fn prune(txn: &mut QueueTxn<'_>, records: Vec<Head>) -> JobResult<()> {
         }
     }
     Ok(())
-}
-
-/// Returns what replaces a payload that is pruned: a JSON string with its hash. Equal arguments have the same one.
-pub(super) fn pruned_payload(payload: &[u8]) -> Vec<u8> {
-    format!("{PRUNED}{:016x}\"", payload_hash(payload)).into_bytes()
-}
-
-/// Like [`pruned_payload`], for a payload that may be pruned already.
-pub(super) fn as_pruned(payload: &[u8]) -> Vec<u8> {
-    if hash_of_pruned(payload).is_some() { payload.to_vec() } else { pruned_payload(payload) }
-}
-
-/// Returns the hash in a [`pruned_payload`].
-pub(crate) fn hash_of_pruned(payload: &[u8]) -> Option<u64> {
-    let digits = payload.strip_prefix(PRUNED.as_bytes())?.strip_suffix(b"\"")?;
-    u64::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()
 }
 
 pub(super) fn prunable_bytes(view: &View<'_>, queue: &QueueName) -> JobResult<u64> {

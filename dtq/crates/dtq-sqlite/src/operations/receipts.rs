@@ -11,6 +11,7 @@ use rusqlite::params;
 
 use super::{enqueue, workflows};
 use crate::database::connection::Connection;
+use crate::database::row::Row;
 use crate::errors::JobResult;
 use crate::transaction::Txn;
 
@@ -29,28 +30,42 @@ fn relay_row(txn: &mut Txn<'_>, queue: &QueueName, row: &OutboxRow) -> JobResult
     if let EnqueueOutcome::Refused(Refusal::Key { id, .. }) = &outcome {
         enqueue::keep_refused(&mut txn.queue_or_create(queue)?, task, id)?;
     }
-    add_receipt(txn, queue, &row.token, RECEIPT_RETENTION)?;
+    add_receipt(txn, queue, &row.token, RECEIPT_RETENTION, None)?;
     Ok(RelayOutcome::Enqueue(outcome))
 }
 
-/// Sends a signal, unless an earlier copy of the call has done so.
+/// Sends a signal, unless an earlier copy of the call, or a call with its key, has done so.
 pub(super) fn signal_once(txn: &mut Txn<'_>, signal: &SignalRequest) -> JobResult<SignalOutcome> {
-    let token = format!("signal {} {}", signal.workflow, signal.id);
-    if receipt_time(txn, &token)?.is_some() {
-        return Ok(SignalOutcome::Stored);
+    let (id, retention) = match &signal.key {
+        Some(key) => (&key.text, RECEIPT_RETENTION),
+        None => (&signal.id, RELEASED_RECEIPT_RETENTION),
+    };
+    let token = format!("signal {} {id}", signal.workflow);
+    let sql = "SELECT hash FROM receipts WHERE token = ?1 AND expires_at > ?2";
+    let read = |row: &Row<'_>| row.get::<Option<i64>>(0);
+    if let Some(hash) = txn.conn.query_optional(sql, params![token, txn.now.as_millis()], read)? {
+        let differs =
+            signal.key.as_ref().zip(hash).is_some_and(|(key, hash)| !key.hashes.matches(hash.cast_unsigned()));
+        return Ok(if differs { SignalOutcome::OtherValue } else { SignalOutcome::Stored });
     }
     let outcome = workflows::signal(txn, &signal.workflow, &signal.name, &signal.value)?;
     if outcome == SignalOutcome::Stored {
-        add_receipt(txn, signal.workflow.queue(), &token, RELEASED_RECEIPT_RETENTION)?;
+        let hash = signal.key.as_ref().map(|key| key.hashes.own.cast_signed());
+        add_receipt(txn, signal.workflow.queue(), &token, retention, hash)?;
     }
     Ok(outcome)
 }
 
-fn add_receipt(txn: &mut Txn<'_>, queue: &QueueName, token: &str, retention: Duration) -> JobResult<()> {
+fn add_receipt(
+    txn: &mut Txn<'_>,
+    queue: &QueueName,
+    token: &str,
+    retention: Duration,
+    hash: Option<i64>,
+) -> JobResult<()> {
     let txn = txn.queue_or_create(queue)?;
-    let sql = "INSERT INTO receipts (token, at, expires_at, queue) VALUES (?1, ?2, ?3, ?4)
-               ON CONFLICT (token) DO UPDATE SET at = excluded.at, expires_at = excluded.expires_at";
-    txn.conn.execute(sql, params![token, txn.now.as_millis(), txn.now.plus(retention).as_millis(), txn.queue.id])
+    let sql = "INSERT OR REPLACE INTO receipts (token, at, expires_at, queue, hash) VALUES (?1, ?2, ?3, ?4, ?5)";
+    txn.conn.execute(sql, params![token, txn.now.as_millis(), txn.now.plus(retention).as_millis(), txn.queue.id, hash])
 }
 
 fn receipt_time(txn: &Txn<'_>, token: &str) -> JobResult<Option<Timestamp>> {

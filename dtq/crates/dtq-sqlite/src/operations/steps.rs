@@ -365,6 +365,9 @@ impl QueueTxn<'_> {
     }
 
     fn create_detached(&mut self, call: &NewTask) -> JobResult<()> {
+        if let Some(message) = &call.refusal {
+            return enqueue::keep_as_dead_letter(self, call, message.clone());
+        }
         let EnqueueOutcome::Refused(Refusal::Key { id, .. }) = enqueue::within_depth(self, call, None)? else {
             return Ok(());
         };

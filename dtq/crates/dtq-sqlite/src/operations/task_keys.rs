@@ -140,14 +140,17 @@ impl QueueTxn<'_> {
         self.conn.execute(free, params![self.queue.id, kind as i64, key])
     }
 
-    /// Starts the retention of the idempotency key of a finished task, and releases its unique key.
+    /// Starts the retention of the idempotency key of a finished task, and releases its unique key. A dead letter owns
+    /// its idempotency key until its record is deleted.
     pub(super) fn release_at_end(&self, head: &Head, status: Status) -> JobResult<()> {
         if !head.keyed {
             return Ok(());
         }
         let sql =
             "UPDATE keys SET expires_at = ?3 + time_ms WHERE task = ?1 AND kind = ?2 AND is_owner = 1 AND until <> ?4";
-        self.conn.execute(sql, params![head.seq, Kind::Idempotency as i64, self.now.as_millis(), MERGED])?;
+        if status != Status::DeadLettered {
+            self.conn.execute(sql, params![head.seq, Kind::Idempotency as i64, self.now.as_millis(), MERGED])?;
+        }
         // A succeeded task keeps its unique key for the rest of the period.
         let last_released_code = if status == Status::Succeeded { UNTIL_FINISHED } else { UNTIL_PERIOD_ENDS };
         let sql = "UPDATE keys SET is_owner = 0 WHERE task = ?1 AND kind = ?2 AND until <= ?3 AND is_owner = 1";

@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use dtq_core::store::BATCH;
-use dtq_core::types::{Attempt, ErrorKind, EventKind, Failure, Lease, Policy, Status, TaskId, Timestamp};
+use dtq_core::types::{
+    Attempt, ErrorKind, EventKind, Failure, Lease, PayloadHashes, Policy, Status, TaskId, Timestamp,
+};
 use rusqlite::params;
 
 use super::listing::last_failure;
-use super::pruning::{as_pruned, pruned_payload};
 use super::{enqueue, kept_steps, schedule_runs, workers};
 use crate::database::columns::update_row;
 use crate::errors::JobResult;
 use crate::lease_token::Token;
-use crate::task_format::{Body, Head, LASTING, LocalId, OPEN, TaskFlags, head, millis, sql_int, status_code};
+use crate::task_format::{Body, Head, LocalId, OPEN, TaskFlags, head, millis, sql_int, status_code};
 use crate::transaction::QueueTxn;
 
 /// How a task ends.
@@ -203,6 +203,12 @@ impl QueueTxn<'_> {
         self.conn.execute("UPDATE tasks SET payload = ?2 WHERE seq = ?1", params![seq, payload])
     }
 
+    /// Replaces the payload of a task, and the hash by which later calls are compared.
+    pub(super) fn set_call(&self, seq: i64, payload: &[u8], hash: u64) -> JobResult<()> {
+        let sql = "UPDATE tasks SET payload = ?2, payload_hash = ?3 WHERE seq = ?1";
+        self.conn.execute(sql, params![seq, payload, hash.cast_signed()])
+    }
+
     /// Adds flags to a task's row. A [`Head`] that was read earlier does not change.
     pub(super) fn set_flags(&self, seq: i64, flags: TaskFlags) -> JobResult<()> {
         self.conn.execute("UPDATE tasks SET flags = flags | ?2 WHERE seq = ?1", [seq, flags.bits()])
@@ -291,6 +297,11 @@ impl QueueTxn<'_> {
             let id = head.id().in_queue(&self.queue.name);
             tracing::error!(%id, status = %end.status, error = ?message, "damaged task failed");
         }
+        if end.status == Status::Expired && head.flags.holds_group() {
+            // Only a dead letter can hold the group.
+            let failure = self.failure_to_handle(head, end)?;
+            return self.finish(head, &TaskEnd { status: Status::DeadLettered, failure, ..*end });
+        }
         if head.cancel_reason.is_some() {
             self.conn.execute("DELETE FROM cancellations WHERE task = ?1", [head.seq])?;
         }
@@ -324,7 +335,7 @@ impl QueueTxn<'_> {
         self.unmark_failing(head)?;
         match delete_at {
             None => self.delete_rows(head, head.may_have_attempts())?,
-            Some(delete_at) if end.is_lasting(head) => self.keep_finished(head, end, delete_at | LASTING)?,
+            Some(_) if end.is_lasting(head) => self.keep_finished(head, end, Timestamp::NEVER.as_millis())?,
             Some(delete_at) => self.keep_finished(head, end, delete_at)?,
         }
         Ok(end.status)
@@ -357,20 +368,14 @@ impl QueueTxn<'_> {
         self.queue.count_transition(Some(head.status), to);
     }
 
-    /// Returns true if the task has other arguments, or had them before it was pruned. They are compared by their hash.
-    pub(super) fn differs(&self, id: LocalId, payload: &[u8]) -> JobResult<bool> {
-        Ok(self.call_of(id.seq)?.is_some_and(|call| call != payload && as_pruned(&call) != pruned_payload(payload)))
+    /// Returns true if a task with a key was called with other arguments.
+    pub(super) fn differs(&self, id: LocalId, call: &PayloadHashes) -> JobResult<bool> {
+        Ok(self.hash_of(id.seq)?.is_some_and(|stored| !call.matches(stored)))
     }
 
-    /// Returns the [`pruned_payload`] of the arguments with which a task was called.
-    pub(super) fn pruned_call(&self, seq: i64) -> JobResult<Vec<u8>> {
-        Ok(as_pruned(&self.call_of(seq)?.unwrap_or_default()))
-    }
-
-    /// Returns those arguments, or their [`pruned_payload`].
-    fn call_of(&self, seq: i64) -> JobResult<Option<Bytes>> {
-        let sql = "SELECT coalesce(first_call, payload) FROM tasks LEFT JOIN workflows ON task = seq WHERE seq = ?1";
-        self.conn.query_optional(sql, [seq], |row| row.get(0))
+    pub(super) fn hash_of(&self, seq: i64) -> JobResult<Option<u64>> {
+        let sql = "SELECT payload_hash FROM tasks WHERE seq = ?1 AND payload_hash IS NOT NULL";
+        self.conn.query_optional(sql, [seq], |row| row.get(0).map(i64::cast_unsigned))
     }
 
     /// Sets the due time of a task that keeps its status.
@@ -384,10 +389,12 @@ impl QueueTxn<'_> {
     /// Returns when the record of a task that ends is deleted, or `None` if it has no retention.
     fn retain(&mut self, head: &Head, status: Status) -> JobResult<Option<i64>> {
         let longest = self.now.plus(Policy::DEAD_LETTER_RETENTION);
-        if status == Status::DeadLettered {
-            return Ok(Some(self.queue.next_dead(longest.as_millis())));
-        }
         let own = self.now.as_millis().saturating_add(millis(head.policy.retention));
+        if status == Status::DeadLettered {
+            let place = self.queue.next_dead(longest.as_millis());
+            self.conn.execute("UPDATE tasks SET dead_place = ?2 WHERE seq = ?1", [head.seq, place])?;
+            return Ok(Some(place.max(own)));
+        }
         if kept_steps::is_kept(head, status) {
             self.check_step_at(head.seq, Some(Timestamp::from_millis(own)))?;
             return Ok(Some(own.max(longest.as_millis())));

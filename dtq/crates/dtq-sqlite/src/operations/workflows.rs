@@ -12,6 +12,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use dtq_core::internal::codec::json;
 use dtq_core::store::{
     AdvanceRequest, History, HistoryCursor, HistoryEntry, MAX_UNREAD_SIGNALS, Milestone, Replacement, SignalOutcome,
     Suspension, SuspensionKind,
@@ -142,10 +143,10 @@ pub(super) fn advance(txn: &mut Txn<'_>, advance: &AdvanceRequest) -> JobResult<
     }
 
     let handled = i64::try_from(advance.handled_signals).unwrap_or(i64::MAX);
-    let update = "UPDATE workflows SET writes = writes + 1, handled = ?2, unreadable = ?3, closed = ?4 WHERE task = ?1";
-    queue_txn
-        .conn
-        .execute(update, params![head.seq, handled, advance.has_unreadable_signals, advance.closes_after.is_some()])?;
+    let update = "UPDATE workflows SET writes = writes + 1, handled = ?2, unreadable = ?3, closed = ?4,
+                      awaited_signals = ?5 WHERE task = ?1";
+    let (is_closed, awaited) = (advance.closes_after.is_some(), json(&advance.awaited_signals));
+    queue_txn.conn.execute(update, params![head.seq, handled, advance.has_unreadable_signals, is_closed, awaited])?;
     let entry = HistoryEntry::Worker(advance.entry.clone());
     match &advance.replace {
         Some(replacement) => queue_txn.replace_history(head.seq, advance.read.position, &entry, replacement)?,
@@ -184,8 +185,9 @@ pub(super) fn signal(txn: &mut Txn<'_>, workflow: &TaskId, name: &str, value: &R
     }
     let unread = counters.signals.saturating_sub(counters.handled);
     let is_awaited = || {
-        let sql = "SELECT 1 FROM workflows WHERE task = ?1 AND instr(', ' || waits || ',', ', signal ' || ?2 || ',')";
-        queue_txn.conn.exists(sql, params![head.seq, name]).map(|is_listed| is_listed && head.flags.is_suspended())
+        let sql = "SELECT 1 FROM workflows, json_each(awaited_signals)
+                   WHERE task = ?1 AND json_valid(awaited_signals) AND value = ?2";
+        queue_txn.conn.exists(sql, params![head.seq, name])
     };
     if unread >= MAX_UNREAD_SIGNALS && (unread >= 2 * MAX_UNREAD_SIGNALS || !is_awaited()?) {
         return Ok(SignalOutcome::TooMany);
@@ -206,6 +208,10 @@ impl QueueTxn<'_> {
         let insert = "INSERT INTO workflows (task, queue) VALUES (?1, ?2) ON CONFLICT DO NOTHING";
         self.conn.execute(insert, [head.seq, self.queue.id])?;
         self.set_flags(head.seq, TaskFlags::WORKFLOW | flags)
+    }
+
+    pub(super) fn has_unread_signals(&self, head: &Head) -> JobResult<bool> {
+        Counters::read(self.conn, head.seq).map(|counters| counters.signals > counters.handled)
     }
 
     pub(super) fn has_unreadable_signals(&self, head: &Head) -> JobResult<bool> {
@@ -242,8 +248,6 @@ impl QueueTxn<'_> {
 
         self.clear_flags(workflow, TaskFlags::COMMITTED)?;
         if let Some(payload) = &new.payload {
-            let sql = "UPDATE workflows SET first_call = ?2 WHERE task = ?1";
-            self.conn.execute(sql, params![workflow, self.pruned_call(workflow)?])?;
             self.set_payload(workflow, payload)?;
         }
         Ok(())

@@ -118,8 +118,7 @@ async fn a_full_queue_is_an_error_that_says_what_to_do(w: &World) {
          the limit with Queue::set_limits";
     assert_eq!(error.to_string(), expected);
     // A call with a known key does not need space in the queue.
-    let again = (&mut call).await.unwrap_err();
-    assert!(matches!(&again, EnqueueError::InProgress { id, .. } if id == first.id()), "{again:?}");
+    assert_eq!((&mut call).await.unwrap().id(), first.id());
 }
 
 async fn a_large_batch_reports_what_of_it_was_accepted(w: &World) {

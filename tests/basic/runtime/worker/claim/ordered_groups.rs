@@ -19,7 +19,7 @@ async fn in_order(ctx: &Context, #[state] probe: &Probe, customer: u32, event: u
     }
 }
 
-#[dtq::task(queue = "ordered", group = "all", ordered)]
+#[dtq::task(queue = "ordered", group = "all", ordered(name = "all"))]
 async fn in_order_at_gate(#[state] probe: &Probe, event: u32) {
     probe.note(event.to_string());
     probe.gate().await;
@@ -28,7 +28,7 @@ async fn in_order_at_gate(#[state] probe: &Probe, event: u32) {
 #[dtq::task(
     queue = "ordered",
     group = "all",
-    ordered(on_dead_letter = "release"),
+    ordered(name = "all", on_dead_letter = "release"),
     concurrency = 5,
     idempotency_key = "{event}"
 )]

@@ -25,9 +25,10 @@ pub(super) async fn act(store: &dyn Transport, request: &ActionRequest) -> Resul
 fn for_targets(store: &dyn Transport, request: &ActionRequest, targets: &[Target]) -> Request {
     let ActionRequest { queue, action, description, actor, dry_run, .. } = request;
     let mut call = Request::in_queue(operation_of(action), queue).labelled(action.audited_as().as_str());
-    if let TaskAction::Requeue { payload: Some(payload), .. } = action {
+    if let TaskAction::Requeue { payload: Some(payload), payload_hash, .. } = action {
+        let hash = payload_hash.unwrap_or_else(|| crate::internal::canonical::payload_hash(payload));
         let position = call.attach(payload.clone());
-        call = call.with(json!({ "payload": position })).with(store.fingerprint(payload));
+        call = call.with(json!({ "payload": position })).with(store.fingerprint(payload, hash));
     }
     let target = |target: &Target| json!({ "id": target.id, "finished_at": target.finished_at.map(instant) });
     call.with(action_fields(action)).with(json!({
@@ -45,7 +46,7 @@ fn operation_of(action: &TaskAction) -> &'static str {
         TaskAction::Requeue { .. } => "requeue",
         TaskAction::RunNow => "run_now",
         TaskAction::Change(_) => "change",
-        TaskAction::DropSignals => "drop_signals",
+        TaskAction::DropSignals(_) => "drop_signals",
         TaskAction::Discard | TaskAction::Purge => "discard",
     }
 }
@@ -72,7 +73,9 @@ pub fn action_fields(action: &TaskAction) -> Value {
             "retention_ms": changes.retention.map(millis),
             "dead_letter": changes.dead_letter,
         }),
-        TaskAction::DropSignals => json!({ "name": "drop_signals", "statuses": Status::UNFINISHED }),
+        TaskAction::DropSignals(name) => {
+            json!({ "name": "drop_signals", "statuses": Status::UNFINISHED, "signal": name })
+        }
         TaskAction::Discard => on_dead_letters("discard"),
         TaskAction::Purge => on_dead_letters("purge"),
         TaskAction::Requeue { from, mode, .. } => {

@@ -17,6 +17,7 @@ mod limits;
 mod reply;
 mod request;
 mod schedules;
+pub mod senders;
 mod telemetry;
 mod workers;
 mod workflows;
@@ -27,7 +28,7 @@ pub use reply::{Fields, Reply};
 pub use request::{Request, audit, count, instant, millis, without_nulls};
 pub use schedules::read_schedule;
 use serde_json::Value;
-pub use workflows::{encode_entry, suspension_kind};
+pub use workflows::{encode_entry, encode_signal_key, suspension_kind};
 
 use super::{DEFAULT_RETENTION_SIZE, Result};
 use crate::types::{Lease, NewTask, QueueName};
@@ -46,7 +47,7 @@ pub trait Transport: Send + Sync {
     fn encode_run(&self, task: &NewTask) -> Value;
 
     /// Returns the fields by which the server compares these arguments with others.
-    fn fingerprint(&self, payload: &[u8]) -> Value;
+    fn fingerprint(&self, payload: &[u8], hash: u64) -> Value;
 
     /// Returns how many bytes of records a queue keeps by default.
     async fn default_retention_size(&self, _queue: &QueueName) -> Result<u64> {

@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 use super::{Fields, Reply, Request, Transport, count, instant};
 use crate::internal::codec;
 use crate::store::{
-    History, HistoryCursor, HistoryEntry, KeptStep, Result, SignalOutcome, SignalRequest, SuspensionKind, WorkflowStore,
+    History, HistoryCursor, HistoryEntry, KeptStep, Result, SignalKey, SignalOutcome, SignalRequest, SuspensionKind,
+    WorkflowStore,
 };
 use crate::types::{QueueName, TaskId, Timestamp};
 
@@ -19,10 +20,12 @@ impl<T: Transport> WorkflowStore for T {
         Ok((read_page(workflow, &reply)?, reply.fields().flag("has_more")))
     }
 
-    async fn signal(&self, SignalRequest { workflow, id, name, value }: SignalRequest) -> Result<SignalOutcome> {
+    async fn signal(&self, signal: SignalRequest) -> Result<SignalOutcome> {
+        let SignalRequest { workflow, id, name, value, key } = signal;
         let mut request = Request { is_replicated: true, ..Request::in_queue("signal", workflow.queue()) };
         let entry = request.attach(encode_entry(&HistoryEntry::Signal { name: name.clone(), value }));
         let request = request.with(json!({ "workflow": workflow, "id": id, "name": name, "entry": entry }));
+        let request = request.with(json!({ "key": key.as_ref().map(encode_signal_key) }));
         self.send(request).await?.read("the outcome", Fields::parse)
     }
 
@@ -42,6 +45,12 @@ impl<T: Transport> WorkflowStore for T {
         let fields = json!({ "steps": Value::from_iter(steps.iter().map(write)) });
         self.send(Request::in_queue("delete_kept_steps", queue).with(fields)).await.map(drop)
     }
+}
+
+/// Returns the `text` of a key and its `hashes`, of which the first is stored.
+pub fn encode_signal_key(SignalKey { text, hashes }: &SignalKey) -> Value {
+    let hashes = [hashes.own].into_iter().chain(hashes.others.iter().copied());
+    json!({ "text": text, "hashes": Value::from_iter(hashes.map(|hash| hash.cast_signed().to_string())) })
 }
 
 /// Returns the attachment for a new entry of a history.

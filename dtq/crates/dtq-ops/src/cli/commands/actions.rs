@@ -46,6 +46,21 @@ impl Selection {
         self.run_with(session, action, self.filter.0.clone()).await
     }
 
+    /// Applies a form of the action that needs ids or a key, because it has this `flag`.
+    pub(super) async fn run_on_ids(
+        &self,
+        session: &mut Session,
+        action: Action,
+        request: &TaskAction,
+        flag: &str,
+    ) -> CliResult {
+        let ids = self.ids(session).await?;
+        let ids = ids.ok_or_else(|| {
+            CliError::usage(format!("{flag} only applies to individual workflows: select them by id or with --key"))
+        })?;
+        self.options.apply_to_ids(session, action, request, &ids).await
+    }
+
     /// Applies the action, and lets the filter select only dead letters.
     pub(super) async fn run_on_dead_letters(&self, session: &mut Session, action: Action) -> CliResult {
         let filter = self.filter.0.clone().for_dead_letters().map_err(CliError::usage)?;
@@ -101,13 +116,8 @@ impl Cancel {
         if !self.force {
             return self.selection.run(session, Action::Cancel).await;
         }
-        let Some(ids) = self.selection.ids(session).await? else {
-            return Err(CliError::usage(
-                "--force only applies to individual workflows: select them by id or with --key",
-            ));
-        };
         let request = TaskAction::Cancel { statuses: Vec::new(), force: true };
-        self.selection.options.apply_to_ids(session, Action::Cancel, &request, &ids).await
+        self.selection.run_on_ids(session, Action::Cancel, &request, "--force").await
     }
 }
 

@@ -26,6 +26,7 @@ pub(in crate::cli) async fn run(
     queues: &[QueueName],
     json: bool,
 ) -> CliResult {
+    registry.check_key_ring(&session.client).map_err(CliError::failure)?;
     let queues = match queues {
         [] => {
             let own = registry.queues();

@@ -74,7 +74,6 @@ impl Enqueue {
                 session.program
             )),
             EnqueueError::Store { .. }
-            | EnqueueError::InProgress { .. }
             | EnqueueError::OtherArguments { .. }
             | EnqueueError::NotSucceeded { .. }
             | EnqueueError::BeingCancelled { .. } => CliError::failure(error),

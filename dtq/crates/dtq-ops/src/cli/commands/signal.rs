@@ -1,6 +1,7 @@
-//! The `signal` command: sends signals to workflows, and drops unreadable ones.
+//! The `signal` command: sends signals to workflows, and drops unread ones.
 
 use clap::{Args, Subcommand};
+use dtq_core::store::TaskAction;
 use dtq_core::types::{QueueName, Status, TaskId};
 use dtq_runtime::admin::bulk::Action;
 use dtq_runtime::workflow::SignalError;
@@ -22,14 +23,29 @@ pub(in crate::cli) enum SignalCommand {
     /// `get ID` to see whether the signal was received or skipped.
     Send(SendSignal),
     /// Drop the signals that workflows could not decode or decrypt, instead of keeping them for another version
-    Drop(Selection),
+    Drop(DropSignals),
+}
+
+/// The signals to drop.
+#[derive(Debug, Clone, Args)]
+pub(in crate::cli) struct DropSignals {
+    /// Drop the unread signals with this name instead, such as misspelled ones; requires ids or --key
+    #[arg(long, value_name = "NAME")]
+    name: Option<String>,
+
+    #[command(flatten)]
+    selection: Selection,
 }
 
 impl SignalCommand {
     pub(super) async fn run(&self, session: &mut Session) -> CliResult {
         match self {
             Self::Send(command) => command.run(session).await,
-            Self::Drop(selection) => selection.run(session, Action::DropSignals).await,
+            Self::Drop(DropSignals { name: None, selection }) => selection.run(session, Action::DropSignals).await,
+            Self::Drop(DropSignals { name, selection }) => {
+                let request = TaskAction::DropSignals(name.clone());
+                selection.run_on_ids(session, Action::DropSignals, &request, "--name").await
+            }
         }
     }
 }
@@ -54,6 +70,10 @@ pub(in crate::cli) struct SendSignal {
     /// Search for the key only among workflows with this name
     #[arg(long, value_name = "NAME", requires = "key")]
     task: Option<String>,
+
+    /// Send the signal only if the workflow has accepted none with this name and key
+    #[arg(long, value_name = "KEY")]
+    idempotency_key: Option<String>,
 }
 
 impl SendSignal {
@@ -72,15 +92,15 @@ impl SendSignal {
         };
         let value = signals::parse_value(json, r#"'"yes"'"#)
             .map_err(|error| CliError::usage(format!("signal {name:?}: {error}")))?;
-        send(session, &id, name, &value).await
+        send(session, &id, name, &value, self.idempotency_key.as_deref()).await
     }
 }
 
-async fn send(session: &mut Session, id: &TaskId, name: &str, value: &RawValue) -> CliResult {
+async fn send(session: &mut Session, id: &TaskId, name: &str, value: &RawValue, key: Option<&str>) -> CliResult {
     let Some(task) = session.client.get(id).await? else {
         return Err(CliError::failure(format!("{id} not found, so the signal was not sent; check the id")));
     };
-    let sent = signals::send(&session.client, session.registry.as_ref(), &task, name, Some(value)).await;
+    let sent = signals::send(&session.client, session.registry.as_ref(), &task, name, Some(value), key).await;
     sent.map_err(|error| match error {
         SignalError::Invalid { .. } => CliError::usage(error),
         _ => CliError::failure(error),

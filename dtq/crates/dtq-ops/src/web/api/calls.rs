@@ -89,7 +89,7 @@ fn schema_of(kind: ValueKind) -> RefOr<Schema> {
             .into(),
         ValueKind::Duration => string().examples(["10m"]).into(),
         ValueKind::Time | ValueKind::Mode => string().into(),
-        ValueKind::Boolean => bool::schema(),
+        ValueKind::Boolean | ValueKind::Flag => bool::schema(),
         ValueKind::Key => string().min_length(Some(1)).max_length(Some(MAX_KEY_LEN)).into(),
         ValueKind::Pairs => ObjectBuilder::new().additional_properties(Some(string())).into(),
     }

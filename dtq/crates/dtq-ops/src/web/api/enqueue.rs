@@ -107,16 +107,14 @@ enum BatchItem {
             status = 403,
             description = "The API key is restricted to other task names or groups, or may not set an option."
         ),
-        (status = 409, description = "Another task owns the idempotency key or unique key. The `id` field \
-                                      identifies it."),
+        (status = 409, description = "An unfinished task, or a task of another caller, owns the key. The `id` field \
+                                      identifies one that the caller may see."),
         (status = 413, description = "The payload or the body is too large."),
         (status = 429, description = "The queue has reached its depth limit."),
     )
 )]
 pub(super) async fn one(Caller(site, access): Caller, headers: HeaderMap, Body(mut body): Body) -> HandlerResult {
-    if let Some(header) = headers.get(IDEMPOTENCY_KEY) {
-        let key = str::from_utf8(header.as_bytes())
-            .map_err(|_| HttpError::invalid("Idempotency-Key: the value must be valid UTF-8"))?;
+    if let Some(key) = idempotency_key(&headers)? {
         if body.take::<String>("idempotency_key")?.is_some() {
             return Err(invalid("idempotency_key", "send either this field or the Idempotency-Key header, not both"));
         }
@@ -137,6 +135,12 @@ pub(super) async fn one(Caller(site, access): Caller, headers: HeaderMap, Body(m
         Ok((status, [(LOCATION, format!("tasks/{}", task.id))], Json(task)).into_response())
     };
     reply.await.map_err(|error| repeatable(error, &token))
+}
+
+/// Returns the value of the `Idempotency-Key` header.
+pub(super) fn idempotency_key(headers: &HeaderMap) -> Result<Option<&str>, HttpError> {
+    let key = headers.get(IDEMPOTENCY_KEY).map(|header| str::from_utf8(header.as_bytes())).transpose();
+    key.map_err(|_| HttpError::invalid("Idempotency-Key: the value must be valid UTF-8"))
 }
 
 /// Enqueues many tasks. If one is invalid, none is stored.
@@ -299,7 +303,7 @@ fn submission(
     site: &Site,
     access: &Access,
     definition: &Definition,
-    call: NamedCall,
+    mut call: NamedCall,
     token: &str,
     now: Option<Timestamp>,
 ) -> Result<Submission, HttpError> {
@@ -316,6 +320,16 @@ fn submission(
             HttpError::forbidden("the server builds the group from the arguments: leave out `group`").at("group")
         );
     }
+    let mut ignored_key = None;
+    // With a key of its own, a submitter could run a task a second time.
+    if access.role() == Role::Submit && definition.has_idempotency_key() {
+        if definition.signature.is_none() {
+            let detail = "this server cannot build the task's idempotency key from the arguments: send the request to \
+                          a program that defines the task";
+            return Err(HttpError::forbidden(detail).at("idempotency_key"));
+        }
+        ignored_key = call.overrides.keys.idempotency.take();
+    }
     let task = definition.resolve(&site.client, call)?;
     if !access.permits_group(task.group.as_deref()) {
         let detail = match &task.group {
@@ -327,5 +341,10 @@ fn submission(
     if now.is_some_and(|now| task.expires_before_start(now)) {
         return Err(invalid("at", "the task would expire before it is due: choose an earlier time, or a longer `ttl`"));
     }
-    Ok(Submission::new(&site.client, definition, task, token, access.namespace().as_ref())?)
+    let namespace = access.namespace();
+    let mut submission = Submission::new(&site.client, definition, task, token, namespace.as_ref())?;
+    if let Some((namespace, ignored)) = namespace.zip(ignored_key) {
+        submission.namespaced_key = Some(namespace.key(&ignored.key));
+    }
+    Ok(submission)
 }

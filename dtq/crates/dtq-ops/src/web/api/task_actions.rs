@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
-use dtq_core::store::ActionOutcome;
+use dtq_core::store::{ActionOutcome, TaskAction};
 use dtq_core::types::{RawJson, Status, TaskId};
 use dtq_runtime::admin::bulk::Action;
 use serde::{Deserialize, Serialize};
@@ -13,6 +13,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::body::{self, Body};
 use super::calls::ChangeOptionFields;
+use super::enqueue::idempotency_key;
 use super::request::{Reason, request_body};
 use crate::common::signals;
 use crate::views::{ActionView, CancellationView, on_failure_note};
@@ -206,20 +207,33 @@ pub(super) async fn purge(Caller(site, access): Caller, path: TaskPath, Body(bod
     apply(&site, &access, Action::Purge, &path.id()?, body.into_request()?).await
 }
 
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct DropSignalsRequest {
+    /// The reason, for the audit log.
+    reason: Option<String>,
+    /// Drop the unread signals with this name instead.
+    name: Option<String>,
+}
+
 /// Drops the signals that a workflow could not decode or decrypt.
 #[utoipa::path(
     post,
     path = "/tasks/{id}/drop-signals",
     operation_id = "dropSignals",
     params(TaskPath),
-    request_body = Option<Reason>,
+    request_body = Option<DropSignalsRequest>,
     responses(
         (status = 200, body = ActionView),
         (status = 409, description = "The task has finished, or has no unreadable signals."),
     )
 )]
 pub(super) async fn drop_signals(Caller(site, access): Caller, path: TaskPath, Body(body): Body) -> HandlerResult {
-    apply(&site, &access, Action::DropSignals, &path.id()?, body.into_request()?).await
+    let (id, DropSignalsRequest { reason, name }) = (path.id()?, body.into_request()?);
+    let status = site.client.get(&id).await?.ok_or_else(HttpError::task_not_found)?.status;
+    let outcome =
+        site.client_for(&access).act_on(&id, TaskAction::DropSignals(name), reason.unwrap_or_default()).await?;
+    reply(&id, Action::DropSignals, &outcome, status)
 }
 
 async fn apply(site: &Site, access: &Access, action: Action, id: &TaskId, reason: Reason) -> HandlerResult {
@@ -262,12 +276,14 @@ struct SentSignal {
     post,
     path = "/tasks/{id}/signals/{name}",
     operation_id = "signal",
-    params(TaskPath, SignalPath),
+    params(TaskPath, SignalPath, ("Idempotency-Key" = Option<String>, Header, nullable = false, description = "The \
+        workflow gets only the first signal with this name and key.")),
     request_body = Option<RawJson>,
     responses(
         (status = 202, body = SentSignal, description = "The signal was stored. A dead letter receives it once it \
             is requeued."),
         (status = 409, description = "The workflow has ended and is not a dead letter, or the task is not a workflow."),
+        (status = 422, description = "The value is invalid, or differs from that of a signal with the same key."),
         (status = 429, description = "The workflow has 1,000 unread signals."),
     )
 )]
@@ -278,8 +294,9 @@ pub(super) async fn signal(
     request: Request,
 ) -> HandlerResult {
     let id = path.id()?;
+    let key = idempotency_key(request.headers())?.map(str::to_owned);
     let value = body::json(request, site.client.limits().max_payload).await?;
     let task = site.visible_task(&access, &id).await?;
-    signals::send(&site.client, site.registry(), &task, &signal.name, value.as_deref()).await?;
+    signals::send(&site.client, site.registry(), &task, &signal.name, value.as_deref(), key.as_deref()).await?;
     Ok((StatusCode::ACCEPTED, Json(SentSignal { id, signal: signal.name })).into_response())
 }

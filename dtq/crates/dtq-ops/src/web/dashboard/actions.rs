@@ -112,7 +112,13 @@ async fn on_tasks(visit: &Visit, action: Action, request: TaskAction) -> Result<
 }
 
 async fn requeue(visit: &Visit, mode: RequeueMode) -> Result<Response, HttpError> {
-    let request = TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, mode, force: is_forced(visit) };
+    let request = TaskAction::Requeue {
+        from: RequeueFrom::Unsuccessful,
+        payload: None,
+        payload_hash: None,
+        mode,
+        force: is_forced(visit),
+    };
     on_tasks(visit, Action::Requeue, request).await
 }
 
@@ -172,7 +178,7 @@ async fn send_signal(visit: &Visit) -> Result<(), HttpError> {
     let value = text.map(|text| signals::parse_value(text, r#""yes""#)).transpose();
     let value = value.map_err(|error| HttpError::invalid(format!("the value is {error}")))?;
     let name = visit.fields.text("signal");
-    Ok(signals::send(&visit.client(), visit.site.registry(), &task, name, value.as_deref()).await?)
+    Ok(signals::send(&visit.client(), visit.site.registry(), &task, name, value.as_deref(), None).await?)
 }
 
 /// Returns the limits that the visitor has edited. Another person may have changed the others meanwhile. An empty field

@@ -135,17 +135,18 @@ pub(in crate::web) const STATUS: Visible = Fields(
     ],
 );
 
-const POLICY: &str = "max_attempts max_crashes timeout_ms retention_ms ttl_ms dead_letter workflow";
+const POLICY: &str = "max_attempts max_crashes timeout_ms retention_ms ttl_ms dead_letter workflow keeps_record";
 const DEFINITION: Visible = Fields(
     &[
         POLICY,
         "name aliases queue priority concurrency has_limits backoff idempotency_key unique group ordered blocking \
          batch",
-        "idempotency_keep_ms arguments argument_aliases secret_arguments schedule file line",
+        "idempotency_keep_ms arguments argument_aliases secret_arguments encrypts_secrets order schedule file line",
     ],
     &[
         ("unique_mode", Everything),
-        ("argument_types", scalars(&["names type has_default"])),
+        ("signals", Everything),
+        ("argument_types", scalars(&["names type has_default is_compared"])),
         ("on_failure", scalars(&[POLICY, "task argument priority"])),
     ],
 );

@@ -38,6 +38,8 @@ pub(in crate::web) fn record(mut task: Record, role: Role) -> Record {
             parent: task.parent,
             blocked_by: task.blocked_by,
             is_ordered: task.is_ordered,
+            order: task.order,
+            submitter: task.submitter,
             is_shared: task.is_shared,
             step_deadline: None,
             step_kind: task.step_kind,

@@ -1,7 +1,7 @@
 -- advance.lua: adds a worker's entry to the history of a workflow, and enqueues tasks. See `AdvanceRequest` in
 -- workflows.rs.
 -- Request  lease, writes, handled_signals, has_unreadable_signals, unless_cancelled, closes_after, milestone, entry
---          (attached)
+--          (attached), awaited_signals
 --          cursor        `{ position, fingerprint }`
 --          steps         a list of `{ queue, task }`
 --          replacement   instead of steps: `{ payload (attached), kept }`
@@ -106,7 +106,8 @@ return protocol.operation(function(q, request, attachments)
 
   if request.milestone == 'committed' then redis.call('HSET', counters, 'committed', '1') end
   redis.call('HSET', counters, 'writes', writes + 1, 'last_write', digest, 'handled', request.handled_signals,
-    'unreadable', request.has_unreadable_signals and '1' or '0', 'closed', request.closes_after and '1' or '0')
+    'unreadable', request.has_unreadable_signals and '1' or '0', 'closed', request.closes_after and '1' or '0',
+    'awaited', cjson.encode(request.awaited_signals))
   if request.has_unreadable_signals then
     redis.call('ZADD', q.root .. 'unreadable', 'NX', q.now, task.id)
   elseif had_unreadable == '1' then

@@ -169,7 +169,6 @@ local function handle_due(q, claim)
   claim.schedules = schedules.claim(q, ready.BYTES)
   backlog.promote_due(q, promote_or_expire, {
     limit = function(name) limits.name_due(q, name) end,
-    hold_end = function(id) order.release(q, id) end,
   })
 end
 

@@ -11,6 +11,7 @@
 --          delay or at   ms, or the time at which it becomes ready
 --          age           ms of its time to live that it has spent in an outbox
 --          max_wait      if it is debounced: how long its task waits after it was enqueued, at most
+--          other_hashes, replaces_failed, refusal   see `NewTask`
 --          previous      queue and id of the failed task that runs again instead, for a step (see steps.lua)
 --          detached      for a detached task with an idempotency key: the step that ends if it is refused
 --          transfer      for a step: its queue may be on another node (see transfers.lua)
@@ -18,7 +19,7 @@
 -- Reply  a text. Its first line is `new` if the queue is new, else empty. Then follows a line for each task: its id, or
 --          existing <id>                task of its idempotency key or unique key; or `existing_other`, if that task
 --                                       has other arguments
---          in_progress <id>             refused: this task has its key, and is unfinished; or `in_progress_other`
+--          in_progress <id>             this task has its idempotency key, and is unfinished; or `in_progress_other`
 --                                       Either may end with a `KeyConflict`, which refuses the call.
 --          full <depth> <limit>         refused for the depth limit of the queue
 --

@@ -35,6 +35,8 @@ return protocol.operation(function(q, request)
     task.record.worker = leases.parse(consumer)
   end
 
+  if task.options.ordered then task.options.order = order.name(q, task.name, task.options) end
+
   local progress, log, checkpoint = reports.read(q, task)
   local blocker = order.blocker(q, task)
   return {

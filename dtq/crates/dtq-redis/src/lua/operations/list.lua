@@ -265,7 +265,7 @@ local function list_dead(q, listing, cursor)
     listing.budget = listing.budget - 1
     listing.reached = entry
     local is_old = tonumber(string.match(entry, '^%d+')) <= q.now - tasks.DEAD_LETTER_RETENTION
-    if is_old and not tasks.is_lasting(q, fields[2]) then return 0 end
+    if is_old and tasks.time_left(q, fields[2]) == 0 then return 0 end
     local summary = fields[4] or '' -- Another program may have added the entry.
     if may_match(listing, summary) then listing.add(fields[2], summary) end
     return #summary

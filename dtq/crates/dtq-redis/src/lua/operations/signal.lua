@@ -1,6 +1,9 @@
 -- signal.lua: sends a signal to a workflow.
 -- Request  workflow, id (a random text that identifies the call), name, entry (attached, for the history)
--- Reply    see `send`
+--          key   `{ text, hashes }`, see `SignalKey`
+-- Reply    a `SignalOutcome`
+--
+--   signal:<id> <key>   string: the hash of the value that the workflow has accepted under this key
 
 local flags = require('flags')
 local protocol = require('protocol')
@@ -10,6 +13,7 @@ local tasks = require('tasks')
 local workflows = require('workflows')
 
 local DEDUPLICATION_TTL = 600000
+local KEY_TTL = '7776000000' -- As `RECEIPT_RETENTION`.
 
 -- Such a task keeps its signals for a requeue. See `ErrorKind::ends_saga`.
 local function is_resumable_dead_letter(task)
@@ -17,15 +21,22 @@ local function is_resumable_dead_letter(task)
   return task.record.dead and kind ~= 'cleanup' and kind ~= 'undone'
 end
 
+-- `text`: the `awaited` field of a workflow, which may be missing or damaged.
+local function is_awaited(text, name)
+  local is_read, names = pcall(function() return queue.set_of(cjson.decode(text)) end)
+  return is_read and names[name]
+end
+
 -- Sends a signal to a task, which may be nil. `entry`: the entry for its history. Returns a `SignalOutcome`.
 local function send(q, task, name, entry)
   if not task then return 'not_found' end
   if task.ended and not is_resumable_dead_letter(task) then return { finished = task.status } end
   local counters = workflows.keys(q, task.id)
-  local sent, handled, closed = unpack(redis.call('HMGET', counters, 'signals', 'handled', 'closed'))
+  local sent, handled, closed, awaited =
+    unpack(redis.call('HMGET', counters, 'signals', 'handled', 'closed', 'awaited'))
   if closed == '1' and not task.ended then return { finished = task.status } end
-  local is_awaited = string.find(', ' .. (task.record.suspended or '') .. ',', ', signal ' .. name .. ',', 1, true)
-  if (sent or 0) - (handled or 0) >= workflows.MAX_UNREAD_SIGNALS * (is_awaited and 2 or 1) then return 'too_many' end
+  local unread, limit = (sent or 0) - (handled or 0), workflows.MAX_UNREAD_SIGNALS
+  if unread >= 2 * limit or unread >= limit and not is_awaited(awaited, name) then return 'too_many' end
 
   workflows.mark(q, task, flags.WORKFLOW_KEYS)
   redis.call('HINCRBY', counters, 'signals', 1)
@@ -40,8 +51,16 @@ return protocol.operation(function(q, request, attachments)
   -- PEXPIRE instead of EXISTS, because a repeated call must write. See ../protocol.lua.
   if redis.call('PEXPIRE', sent, DEDUPLICATION_TTL) == 1 then return 'stored' end
 
-  local outcome = send(q, tasks.find(q, queue.local_id(request.workflow)), request.name, attachments[request.entry])
-  if outcome == 'stored' then redis.call('SET', sent, 1, 'PX', DEDUPLICATION_TTL) end
+  local id = queue.local_id(request.workflow)
+  local receipt = request.key and q.root .. 'signal:' .. id .. ' ' .. request.key.text
+  local hash = receipt and redis.call('GET', receipt)
+  if hash and not queue.set_of(request.key.hashes)[hash] then return 'other_value' end
+
+  local outcome = hash and 'stored' or send(q, tasks.find(q, id), request.name, attachments[request.entry])
+  if outcome == 'stored' then
+    redis.call('SET', sent, 1, 'PX', DEDUPLICATION_TTL)
+    if receipt and not hash then redis.call('SET', receipt, request.key.hashes[1], 'PX', KEY_TTL) end
+  end
   queue.close(q)
   return outcome
 end)

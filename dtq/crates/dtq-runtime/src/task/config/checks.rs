@@ -75,7 +75,7 @@ fn schedule_conflict(option: &str, def: &TaskDef) -> Option<&'static str> {
         ONE_NAME
     } else if def.unique.or(def.idempotency_key).or(def.group).is_some() {
         "a scheduled task can have no keys and no group: add the schedule at run time instead"
-    } else if def.argument_types.iter().any(|&(_, _, has_default)| !has_default) {
+    } else if def.argument_types.iter().any(|argument| argument.default.is_none()) {
         "a schedule calls the task without arguments: give each of them `#[arg(default)]`"
     } else if def.workflow && !every_run_counts && !skips {
         "the runs of a workflow would pile up while a step fails: set `overlap = \"skip\"`, or `missed = \"all\"`"

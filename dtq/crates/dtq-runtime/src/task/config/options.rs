@@ -117,7 +117,10 @@ impl TaskConfig {
     /// Sets how long the finished task is kept.
     #[track_caller]
     pub fn retention(&mut self, retention: Duration) -> &mut Self {
-        self.set("retention", format_duration(retention), move |def| def.policy.retention = retention)
+        self.set("retention", format_duration(retention), move |def| {
+            def.policy.retention = retention;
+            def.policy.keeps_record = true;
+        })
     }
 
     /// Sets whether a task that fails permanently becomes a dead letter.

@@ -92,7 +92,7 @@ impl Point {
             Fault::Drop(_) | Fault::LoseAcknowledgement => {
                 "A worker can stop here, so each effect must be safe to repeat: pass a key that the other system \
                  deduplicates, or write the effect and its record in one transaction. Enqueue a child with an \
-                 idempotency key, and treat `InProgress` as success."
+                 idempotency key."
             }
             Fault::FailStep | Fault::CancelWorkflow => {
                 "The workflow ends early here. Give each step a compensation that also works if there is nothing to \

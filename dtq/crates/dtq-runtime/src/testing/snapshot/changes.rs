@@ -178,8 +178,8 @@ impl TaskComparison<'_> {
         }
 
         let remedy = if has_all_arguments {
-            "it consists of all arguments, so they must be written as before; only a new `Option` keeps it, \
-             which inside a struct also needs `skip_serializing_if`"
+            "it consists of all arguments, so they must be written as before; only a new argument with a default \
+             keeps it, or a new `Option` field with `skip_serializing_if`"
         } else {
             "restore the `Display` of its arguments"
         };
@@ -203,8 +203,9 @@ impl TaskComparison<'_> {
         let mut comparison = Comparison::new(self.recorded, self.current);
         comparison.arguments(&self.old.arguments, &self.new.arguments);
         let rewritten = comparison.differences.into_iter().find(|(path, difference)| match difference {
-            // The key leaves out arguments that are `None`. For a field, only an example shows that.
-            Difference::MissingField(Field { r#type: Type::Option(_), .. }) => !is_argument(path) && !has_examples,
+            // The key leaves out arguments at their defaults. For a field, only an example shows that.
+            Difference::MissingField(Field { if_missing: IfMissing::Default, .. }) if is_argument(path) => false,
+            Difference::MissingField(Field { r#type: Type::Option(_), .. }) => !has_examples,
             Difference::MissingField(_)
             | Difference::ExtraField { .. }
             | Difference::RenamedField

@@ -10,6 +10,7 @@ use super::samples::FieldSamples;
 use super::trace::Tracer;
 use crate::registry::definition::to_strings;
 use crate::registry::signature::Signature;
+use crate::task::generated::ArgumentType;
 use crate::task::keys::{ALL_ARGUMENTS, names_in};
 
 pub(super) struct Program {
@@ -64,9 +65,9 @@ fn trace_task(signature: Signature, tracer: &mut Tracer<'_>) -> (TaskShape, Samp
     let mut types = def.stored_types.iter().map(|root| tracer.trace(&Position::of(*root), def.name));
     let mut call = SampleCall { signature, samples: FieldSamples::default() };
     let mut arguments = Fields::new();
-    for (&(names, _, has_default), (r#type, samples)) in def.argument_types.iter().zip(&mut types) {
+    for (&ArgumentType { names, default, .. }, (r#type, samples)) in def.argument_types.iter().zip(&mut types) {
         let name = names[0].to_owned();
-        let if_missing = if has_default { IfMissing::Default } else { IfMissing::without_attribute(&r#type) };
+        let if_missing = if default.is_some() { IfMissing::Default } else { IfMissing::without_attribute(&r#type) };
         call.samples.0.insert(name.clone(), samples);
         arguments.insert(name, Field { r#type, aliases: to_strings(&names[1..]), if_missing });
     }

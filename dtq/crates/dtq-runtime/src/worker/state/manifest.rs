@@ -22,6 +22,7 @@ use dtq_core::types::{Delivery, GroupLimits, QueueName, ScheduleId, Timestamp};
 use fnv::FnvHasher;
 use hashlink::LinkedHashMap;
 
+use crate::client::Client;
 use crate::registry::Registry;
 use crate::task::definition::TaskDef;
 use crate::task::shared_options::with_burst;
@@ -39,8 +40,8 @@ pub(crate) struct Manifest {
 }
 
 impl Manifest {
-    pub(crate) fn new(registry: &Registry, names: &[QueueName]) -> Self {
-        let definitions = registry.definitions();
+    pub(crate) fn new(client: &Client, registry: &Registry, names: &[QueueName]) -> Self {
+        let definitions = registry.definitions(client);
         let all_schedules = registry.schedules();
         let mut queues = Vec::new();
         for queue in sorted_distinct(names) {

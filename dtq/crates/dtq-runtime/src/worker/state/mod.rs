@@ -100,8 +100,8 @@ impl WorkerState {
             UnknownTasks::new(config.unknown_task_timeout, registry.unimplemented(&config.queue_names()));
         Ok(Arc::new(Self {
             id: ids::worker_id(&config.version),
+            manifest: Manifest::new(&client, &registry, &config.queue_names()),
             client,
-            manifest: Manifest::new(&registry, &config.queue_names()),
             registry,
             states: Arc::new(states),
             leases: OwnedLeases::default(),

@@ -8,6 +8,7 @@
 
 mod drive;
 mod pace;
+mod unread;
 
 use std::collections::{BTreeSet, HashMap};
 use std::mem::take;
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtq_core::internal::{sorted_distinct, times};
+use dtq_core::internal::times;
 use dtq_core::store::{
     AdvanceRequest, CancelMode, CancelStepsRequest, History, HistoryCursor, HistoryEntry, Milestone, Replacement,
     Store, StoreError, Suspension,
@@ -259,6 +260,7 @@ impl Attempt<'_> {
     /// Runs the function on a workflow thread until it waits or ends, and verifies the replay if necessary.
     async fn execute(&self, mut execution: Box<Execution>) -> Result<(Box<Execution>, Next), Abort> {
         execution.max_result = self.runtime.max_result;
+        execution.journal.up_since = self.runtime.uptime().map(|uptime| execution.journal.now.minus(uptime));
         let program = execution.program().clone();
         let (mut execution, next) =
             self.runtime.run(&program, move || execution.run().map(|next| (execution, next))).await?;
@@ -580,6 +582,7 @@ impl Attempt<'_> {
             read: journal.cursor.clone(),
             writes,
             handled_signals: journal.handled_signals(),
+            awaited_signals: journal.awaited_signals.clone().into(),
             has_unreadable_signals: journal.unreadable_signals().next().is_some(),
             unless_cancelled: journal.cancellation.is_none(),
             closes_after: None,
@@ -606,19 +609,6 @@ impl Attempt<'_> {
         let reason = format!("its workflow {} no longer needs it", lease.task_id);
         let request = CancelStepsRequest { lease, numbers, reason, mode };
         self.call_store(|| self.store.cancel_steps(request.clone())).await
-    }
-
-    fn report_unread_signals(&self, journal: &Journal) {
-        let names = sorted_distinct(journal.unread_signals().map(|(_, signal)| signal.name.as_str()));
-        if !names.is_empty() {
-            let names = names.join(", ");
-            tracing::warn!(
-                signals = names,
-                count = journal.unread_signals().count(),
-                "workflow ended with unread signals"
-            );
-            self.ctx.log(format!("ended with unread signals: {names}"));
-        }
     }
 }
 

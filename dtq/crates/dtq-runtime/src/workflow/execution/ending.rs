@@ -154,7 +154,7 @@ impl Execution {
             Command::Signal(name) => Some(("signal ", name.as_str())),
             _ => None,
         });
-        // The store looks up signals in this list, see `MAX_UNREAD_SIGNALS`.
+        // People look here for the name of the signal to send.
         let shown = names.enumerate().filter(|(index, (kind, _))| *index < SHOWN || !kind.is_empty());
         let shown: Vec<_> = shown.take(MAX_LISTED).map(|(_, (kind, name))| format!("{kind}{name}")).collect();
         let others = self.mailbox.count_awaited_messages() - shown.len();

@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::mem::take;
 
 use bytes::Bytes;
+use dtq_core::internal::counts;
 use dtq_core::store::Milestone;
 use dtq_core::types::Timestamp;
 pub(super) use output::KeyedCall;
@@ -29,9 +30,10 @@ use super::entries::{Activation, Number, Position, Progress, Received, Recorded}
 use super::errors::Stop;
 use super::function::{self, Function, Program};
 use super::futures::{FutureId, Issued, Phase, Value};
-use super::journal::Journal;
+use super::journal::{Journal, ReceivedSignal};
 use super::mailbox::{Mailbox, Open};
 use super::saga::Ending;
+use super::signals;
 use super::step::CleanupCalls;
 use crate::task::outcome::AttemptOutcome;
 
@@ -278,15 +280,28 @@ impl Execution {
         }
     }
 
-    /// Drops the unreadable signals if an operator has asked for that.
+    /// Drops the signals for which an operator has asked.
     fn drop_signals(&mut self) {
-        let Some(request) = self.journal.drop_request.take() else { return };
-        let unreadable = self.journal.unreadable_signals().map(|(position, _)| position);
-        let dropped: Vec<_> = unreadable.filter(|&position| position < request).collect();
-        for signal in dropped.iter().filter_map(|position| self.journal.signals.remove(position)) {
-            self.function.flow.log(format!("dropped the unreadable signal {:?} at an operator's request", signal.name));
+        for (request, name) in take(&mut self.journal.drop_requests) {
+            let is_selected = |&(position, signal): &(Position, &ReceivedSignal)| match &name {
+                Some(name) => signal.name == *name,
+                None => self.journal.unreadable.contains(&position),
+            };
+            let selected = self.journal.unread_signals().filter(is_selected).map(|(position, _)| position);
+            let dropped: Vec<_> = selected.filter(|&position| position < request).collect();
+            let signals: Vec<_> = dropped.iter().filter_map(|position| self.journal.signals.remove(position)).collect();
+            let flow = &self.function.flow;
+            match name {
+                Some(name) => {
+                    let signals = counts::count(signals.len() as u64, "unread signal");
+                    flow.log(format!("dropped {signals} named {name:?} at an operator's request"));
+                }
+                None => signals.iter().for_each(|signal| {
+                    flow.log(format!("dropped the unreadable signal {:?} at an operator's request", signal.name));
+                }),
+            }
+            self.progress.dropped_signals.get_or_insert_default().extend(dropped);
         }
-        self.progress.dropped_signals = Some(dropped);
     }
 
     /// Starts the function, or offers it a result. Polls it until it waits again.
@@ -295,6 +310,16 @@ impl Execution {
         if let Some(received) = received {
             self.mailbox.set_awaited(received.command, false, &self.journal);
             let Some((future, value)) = self.value_of(received) else { return Ok(OfferOutcome::Ignored) };
+            let value = match value {
+                Value::Signal(stored) => match signals::unseal(&stored) {
+                    Ok(value) => Value::Signal(value),
+                    Err(error) => {
+                        self.mailbox.set_awaited(received.command, true, &self.journal);
+                        return Ok(OfferOutcome::Unreadable(error));
+                    }
+                },
+                other => other,
+            };
             let Some(waker) = flow.shared().take_waker(future) else { return Ok(OfferOutcome::Ignored) };
             flow.shared().offer = Some((future, value));
             waker.wake();

@@ -41,7 +41,13 @@ impl RequeueSelection {
         };
         note_on_failure_tasks(session, &ids).await?;
         let from = RequeueFrom::Unsuccessful;
-        let request = TaskAction::Requeue { from, payload: None, mode: RequeueMode::Continue, force: self.force };
+        let request = TaskAction::Requeue {
+            from,
+            payload: None,
+            payload_hash: None,
+            mode: RequeueMode::Continue,
+            force: self.force,
+        };
         options.apply_to_ids(session, Action::Requeue, &request, &ids).await
     }
 }

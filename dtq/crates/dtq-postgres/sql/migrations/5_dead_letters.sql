@@ -1,0 +1,4 @@
+-- To format 3. Building an index blocks only writes to its table, and the application's transactions write no task.
+CREATE INDEX tasks_dead ON tasks (queue, dead_place, id) WHERE dead_place IS NOT NULL;
+CREATE INDEX tasks_of_unfinished_sagas ON tasks (queue, dead_place, id)
+    WHERE status = 'dead_lettered' AND failures[cardinality(failures)] ->> 'kind' = 'cleanup';

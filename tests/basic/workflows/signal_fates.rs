@@ -1,0 +1,119 @@
+//! An accepted signal is read once, kept as a dead letter, or dropped by a person.
+
+use dtq::SignalError;
+use serde_json::{Value, json};
+
+use super::*;
+
+const PAID: Signal<u32> = Signal::new("paid");
+
+/// Adds up payments until there is none for a while.
+#[dtq::task]
+async fn flow_instalments(flow: &Flow) -> u32 {
+    let mut sum = 0;
+    loop {
+        dtq::select! {
+            cents = flow.signal(PAID) => sum += cents,
+            () = flow.signal(GO) => return sum,
+            () = flow.sleep(HOUR) => return sum,
+        }
+    }
+}
+
+async fn waiting(fixture: &WorkerFixture<'_>) -> Handle<u32> {
+    let handle = flow_instalments::enqueue().on(&fixture.client).await.unwrap();
+    fixture.reaches(&handle, Status::Waiting).await;
+    handle
+}
+
+async fn a_signal_wins_against_a_timer_that_a_live_worker_has_yet_to_fire(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_instalments::enqueue().on(&fixture.client).await.unwrap();
+    let due = fixture.reaches(&handle, Status::Waiting).await.due_at.unwrap();
+    w.pause("default").await;
+    w.advance(due.since(w.now()) + Duration::from_millis(1));
+    handle.signal(PAID, 5).await.unwrap();
+    w.resume("default").await;
+    handle.signal(GO, ()).await.unwrap();
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), 5);
+    assert!(w.dead_letters().await.is_empty());
+    worker.stop().await;
+}
+
+async fn signals_after_an_outage_become_dead_letters(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = waiting(&fixture).await;
+    worker.stop().await;
+    w.advance(2 * HOUR);
+    // More than one write can keep.
+    for cents in 0..130 {
+        handle.signal(PAID, cents).await.unwrap();
+    }
+    let worker = fixture.worker().await;
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), 0);
+    worker.stop().await;
+
+    let letters = w.dead_letters().await;
+    assert_eq!(letters.len(), 130);
+    let first = w.record(letters.iter().map(|letter| &letter.id).min().unwrap()).await;
+    let payload: Value = serde_json::from_slice(&first.payload).unwrap();
+    assert_eq!(
+        (&*first.task, payload),
+        ("dtq.unread_signal", json!({"workflow": handle.id(), "name": "paid", "value": 0}))
+    );
+    let refusal = outcome(fixture.client.requeue([first.id.clone()])).await;
+    assert!(matches!(refusal, ActionOutcome::CannotContinue(_)), "{refusal}");
+    assert_eq!(fixture.client.discard(&first.id, "").await.unwrap(), ActionOutcome::Done);
+}
+
+async fn a_signal_with_a_key_counts_once(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let (handle, other) = (waiting(&fixture).await, waiting(&fixture).await);
+    for (workflow, key) in [(&handle, "a"), (&handle, "a"), (&handle, "b"), (&other, "a")] {
+        workflow.signal(PAID, 5).idempotency_key(key).await.unwrap();
+    }
+    let corrected = || handle.signal(PAID, 6).idempotency_key("a");
+    assert!(matches!(corrected().await, Err(SignalError::OtherValue { .. })));
+    for (workflow, sum) in [(&handle, 10), (&other, 5)] {
+        workflow.signal(GO, ()).idempotency_key("a").await.unwrap();
+        assert_eq!(workflow.result(TIMEOUT).await.unwrap(), sum);
+    }
+
+    handle.signal(PAID, 5).idempotency_key("b").await.unwrap();
+    assert!(matches!(corrected().await, Err(SignalError::OtherValue { .. })));
+    assert!(matches!(handle.signal(PAID, 5).idempotency_key("c").await, Err(SignalError::Finished { .. })));
+    assert!(matches!(handle.signal(PAID, 5).idempotency_key("").await, Err(SignalError::Invalid { .. })));
+    assert!(w.dead_letters().await.is_empty());
+    worker.stop().await;
+}
+
+async fn misspelled_signals_lock_nothing_out_and_can_be_dropped(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = waiting(&fixture).await;
+    worker.stop().await;
+    let misspelled = || handle.signal(Signal::new("payed"), 1);
+    futures_util::future::try_join_all((0..1000).map(|_| misspelled())).await.unwrap();
+    assert!(matches!(misspelled().await, Err(SignalError::TooManyUnread { .. })));
+    for cents in 1..=3 {
+        handle.signal(PAID, cents).await.unwrap();
+    }
+
+    assert!(fixture.client.drop_signals(handle.id(), "payed", "").await.unwrap().is_applied());
+    handle.signal(GO, ()).await.unwrap();
+    let worker = fixture.worker().await;
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), 6);
+    assert_eq!(log(&handle).await, ["dropped 1,000 unread signals named \"payed\" at an operator's request"]);
+    assert!(w.dead_letters().await.is_empty());
+    worker.stop().await;
+}
+
+on_all_stores!(
+    a_signal_wins_against_a_timer_that_a_live_worker_has_yet_to_fire,
+    signals_after_an_outage_become_dead_letters,
+    a_signal_with_a_key_counts_once,
+    misspelled_signals_lock_nothing_out_and_can_be_dropped,
+);

@@ -1,0 +1,80 @@
+//! Secrets that arrive as JSON are encrypted or refused.
+
+use std::collections::BTreeMap;
+
+use dtq::KeyRing;
+use dtq_tests::{ProgramFixture, TIMEOUT};
+use serde::{Deserialize, Serialize};
+
+use super::*;
+
+const CODE: Signal<Secret<String>> = Signal::new("code");
+const COUNT: Signal<u32> = Signal::new("count");
+
+type Tokens = BTreeMap<Provider, Vec<(Provider, Secret<String>)>>;
+
+#[derive(Serialize, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
+enum Provider {
+    Mail,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Login {
+    Anonymous(Option<Box<Self>>),
+    Tokens { by_user: BTreeMap<u32, Tokens> },
+}
+
+#[dtq::task]
+async fn flow_verifies(flow: &Flow, login: Option<Login>) -> bool {
+    let (count, code) = (flow.signal(COUNT).await, flow.signal(CODE).await);
+    let unnamed: Vec<Secret<String>> = flow.signal(Signal::dynamic("unnamed")).await;
+    let unlisted: u32 = flow.signal(Signal::dynamic("unlisted")).await;
+    login.is_none() && (count, unlisted) == (1, 2) && code.expose() == "t0ps3cret" && unnamed[0] == code
+}
+
+async fn no_interface_stores_a_secret_plainly(w: &World) {
+    let mut fixture = WorkerFixture::new(w);
+    fixture.client = fixture.client.with_key_ring(KeyRing::new("1", [1; 32]).unwrap());
+    let api = Api::of(fixture.client.clone()).await;
+    let worker = fixture.worker().await;
+    let handle = flow_verifies::enqueue(None).on(&fixture.client).await.unwrap();
+    fixture.reaches(&handle, Status::Waiting).await;
+    let id = handle.id().to_string();
+
+    let login = r#"{"login": {"Tokens": {"by_user": {"1": {"Mail": [["Mail", "t0ps3cret"]]}}}}}"#;
+    let standalone = |arguments: &[&str]| ProgramFixture::new(w).dtq(arguments).err;
+    assert!(standalone(&["enqueue", "flow_verifies", login]).contains("`login` is a secret"));
+    for name in ["code", "unnamed"] {
+        let error = standalone(&["signal", "send", &id, name, r#""t0ps3cret""#]);
+        assert!(error.contains("may have a secret"), "{error}");
+    }
+    let without_key = Api::of(fixture.client.clone().with_key_ring(KeyRing::unencrypted())).await;
+    let request = format!("POST /tasks/{id}/signals/unnamed");
+    assert_eq!(without_key.send(&request, &OPERATOR, r#"["t0ps3cret"]"#).await.status, 422);
+    if let Some(schema) = w.schema() {
+        let signal = |name| format!(r#"signal('{name}', '"t0ps3cret"', id => '{id}')"#);
+        for call in [format!("enqueue('flow_verifies', '{login}')"), signal("code"), signal("unnamed")] {
+            let error = format!("{:?}", schema.session().try_run(&format!("SELECT {call}")).unwrap_err());
+            assert!(error.contains("secret, which SQL cannot encrypt"), "{error}");
+        }
+    }
+
+    // This sender knows that the value has no secret. The one that repeats it does not.
+    handle.signal(Signal::dynamic("unlisted"), 2).idempotency_key("k").await.unwrap();
+    for (name, value) in
+        [("unlisted", "2"), ("count", "1"), ("code", r#""t0ps3cret""#), ("unnamed", r#"["t0ps3cret"]"#)]
+    {
+        let request = format!("POST /tasks/{id}/signals/{name}");
+        for _ in 0..2 {
+            assert_eq!(api.send(&request, &[OPERATOR[0], OPERATOR[1], "Idempotency-Key: k"], value).await.status, 202);
+        }
+    }
+    assert!(handle.result(TIMEOUT).await.unwrap());
+    assert!(w.dead_letters().await.is_empty());
+    let history = w.store().history(handle.id(), &Default::default()).await.unwrap();
+    let stored = format!("{:?}", history.entries);
+    assert!(stored.contains("$secret") && !stored.contains("t0ps3cret"), "{stored}");
+    worker.stop().await;
+}
+
+on_all_stores!(no_interface_stores_a_secret_plainly);
