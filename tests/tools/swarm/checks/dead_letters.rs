@@ -29,7 +29,9 @@ pub(super) fn check(evidence: &Evidence) -> anyhow::Result<usize> {
     let letters = || evidence.store.records.values().filter(|record| record.status == Status::DeadLettered);
     for letter in letters() {
         let is_refused = owner_of_refused(letter).is_some_and(|owner| has_ended_badly(evidence, &owner));
-        let is_expected = letter.task == "poison" || designed.contains(&letter.id) || is_refused;
+        // A signal that comes late or twice is kept.
+        let is_signal = letter.task == "dtq.unread_signal";
+        let is_expected = letter.task == "poison" || designed.contains(&letter.id) || is_refused || is_signal;
         ensure!(is_expected, "a good task is a dead letter: {letter:?}");
     }
     let poison = letters().filter(|letter| letter.task == "poison").count();
