@@ -193,7 +193,7 @@ impl Mailbox {
     }
 }
 
-/// Returns true if a signal has arrived while this worker was about to fire a timer. Its sender was told that the
+/// Returns true if a signal has arrived while this worker was about to fire a timer. Its sender got `Ok` because the
 /// workflow had not ended, and the timer may end it.
 fn is_in_grace(sent_at: Timestamp, due: Timestamp, journal: &Journal) -> bool {
     journal.up_since.is_some_and(|since| since <= due) && sent_at.since(due) <= SIGNAL_GRACE
