@@ -151,6 +151,10 @@ impl World {
 
     /// The same store without data. Its clock continues.
     pub async fn emptied(self) -> Self {
+        #[cfg(feature = "standard")]
+        if matches!(&self.home, Home::Sql(Database::Postgres(schema, _), _) if schema.empty()) {
+            return self;
+        }
         let Self { store, home, has_exposed_server } = self;
         drop(store);
         let home = match home {
@@ -309,7 +313,8 @@ impl Home {
 
 #[cfg(feature = "standard")]
 fn open_postgres(url: &str, options: dtq::PostgresOptions, clock: &ManualClock) -> Arc<dyn Store> {
-    let options = options.connect_timeout(STORE_TIMEOUT).response_timeout(STORE_TIMEOUT);
+    // A call leaves its chores to the next one after a small part of this time.
+    let options = options.connect_timeout(STORE_TIMEOUT).response_timeout(10 * STORE_TIMEOUT);
     let options = options.clock(Clock::Manual(clock.clone()));
     Arc::new(dtq_postgres::PostgresStore::new(url, options).expect("a valid URL"))
 }

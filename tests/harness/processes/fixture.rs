@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::types::event::{EventCursor, EventKind};
 use dtq::types::{NewTask, TaskId};
-use dtq::{Client, Handle};
+use dtq::{Client, ClientLimits, Handle};
 use dtq_core::store::EventQuery;
 use tempfile::TempDir;
 
@@ -83,7 +83,9 @@ impl ProgramFixture {
 
     /// Enqueues any task.
     pub async fn send<T>(&self, task: NewTask) -> Handle<T> {
-        let id: TaskId = self.client.enqueue_raw(vec![task]).await.unwrap().remove(0).unwrap().id().clone();
+        // The first call may create the tables, on a busy machine.
+        let client = self.client.with_limits(ClientLimits::default().enqueue_timeout(3 * TIMEOUT));
+        let id: TaskId = client.enqueue_raw(vec![task]).await.unwrap().remove(0).unwrap().id().clone();
         self.client.handle(id)
     }
 

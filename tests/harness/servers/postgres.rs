@@ -5,12 +5,14 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::LazyLock;
 
 use anyhow::{Context, ensure};
 use tempfile::TempDir;
 
 use super::server::{free_port, retry_port_conflicts};
 use super::{ServerClock, retry};
+use crate::folders::generated;
 use crate::processes::send_signal;
 use crate::temp_dir;
 
@@ -23,6 +25,21 @@ const NOT_INSTALLED: &str =
 const LOG: &str = "server.log";
 
 const SMALL: [&str; 3] = ["shared_buffers=16MB", "min_wal_size=2MB", "max_wal_size=128MB"];
+
+const INITDB: [&str; 6] =
+    ["initdb", "--username=app", "--auth=trust", "--encoding=UTF8", "--no-locale", "--wal-segsize=1"];
+
+/// A folder with the `data` of a new server. Copying it takes a tenth of the time of `initdb`.
+static EMPTY: LazyLock<PathBuf> = LazyLock::new(|| {
+    let version = Command::new(programs().join("initdb")).arg("--version").output().expect(NOT_INSTALLED).stdout;
+    generated("postgres", &format!("{version:?} {INITDB:?} {:?}", rustix::process::geteuid()), |folder| {
+        // `nobody` may have no access to the build output.
+        let dir = temp_dir();
+        create_data(dir.path(), &INITDB)?;
+        ensure!(Command::new("cp").arg("-Rp").arg(dir.path().join("data")).arg(folder).status()?.success());
+        Ok(())
+    })
+});
 
 /// A server with an empty database on a free loopback port.
 #[derive(Debug)]
@@ -44,7 +61,10 @@ impl PostgresServer {
 
     /// The same with further settings, such as `max_connections=9`.
     pub fn start_with(settings: &[&str]) -> anyhow::Result<Self> {
-        Self::start_in(temp_dir(), &[&SMALL, settings].concat())
+        let dir = temp_dir();
+        let status = Command::new("cp").arg("-Rp").arg(EMPTY.join("data")).arg(dir.path()).status()?;
+        ensure!(status.success(), "cannot copy {}", EMPTY.display());
+        Self::launch(dir, &[&SMALL, settings].concat())
     }
 
     /// Starts a server on disk with the default settings, for a benchmark.
@@ -54,21 +74,19 @@ impl PostgresServer {
 
     /// Starts a server that has its files in `data` within a folder.
     pub fn start_in(dir: TempDir, settings: &[&str]) -> anyhow::Result<Self> {
-        let initdb = ["initdb", "--username=app", "--auth=trust", "--encoding=UTF8", "--no-locale", "--wal-segsize=1"];
-        Self::launch(dir, &initdb, settings)
+        create_data(dir.path(), &INITDB)?;
+        Self::launch(dir, settings)
     }
 
     /// Starts a streaming replica of this server.
     pub fn start_replica(&self) -> anyhow::Result<Self> {
         let backup = ["pg_basebackup", "--dbname", &self.url(), "--write-recovery-conf", "--checkpoint=fast"];
-        Self::launch(temp_dir(), &backup, &SMALL)
+        let dir = temp_dir();
+        create_data(dir.path(), &backup)?;
+        Self::launch(dir, &SMALL)
     }
 
-    fn launch(dir: TempDir, create: &[&str], settings: &[&str]) -> anyhow::Result<Self> {
-        let mut command = unprivileged(&programs().join(create[0]), dir.path())?;
-        let output = command.args(&create[1..]).args(["--pgdata=data", "--no-sync"]).output().context(NOT_INSTALLED)?;
-        ensure!(output.status.success(), "{} failed: {}", create[0], String::from_utf8_lossy(&output.stderr));
-
+    fn launch(dir: TempDir, settings: &[&str]) -> anyhow::Result<Self> {
         let settings = settings.iter().map(ToString::to_string).collect();
         let mut server = Self { child: None, port: 0, settings, clock: None, dir };
         retry_port_conflicts(|| {
@@ -154,6 +172,14 @@ impl Drop for PostgresServer {
         // It may have exited already.
         let _ = self.stop();
     }
+}
+
+/// Runs a program of Postgres that creates `data` within a folder.
+fn create_data(dir: &Path, create: &[&str]) -> anyhow::Result<()> {
+    let mut command = unprivileged(&programs().join(create[0]), dir)?;
+    let output = command.args(&create[1..]).args(["--pgdata=data", "--no-sync"]).output().context(NOT_INSTALLED)?;
+    ensure!(output.status.success(), "{} failed: {}", create[0], String::from_utf8_lossy(&output.stderr));
+    Ok(())
 }
 
 fn hand_over(path: &Path) -> anyhow::Result<()> {

@@ -75,10 +75,8 @@ fn commands_of_key(server: &RedisServer, key: &str) -> Vec<Vec<String>> {
         "none" => return Vec::new(),
         other => panic!("{key} is a {other}"),
     };
-    let expiry = "local time = redis.call('TIME'); local ttl = redis.call('PTTL', KEYS[1])
-                  return ttl >= 0 and string.format('%d', math.ceil(time[1] + ttl / 1000)) or false";
-    let expiry: Option<String> = server.command(&["EVAL", expiry, "1", key]);
-    commands.extend(expiry.map(|second| words(&["EXPIREAT", key], [&second])));
+    let expiry = u64::try_from(server.command::<i64>(&["PEXPIRETIME", key])).ok();
+    commands.extend(expiry.map(|millis| words(&["EXPIREAT", key], [&millis.div_ceil(1000).to_string()])));
     commands
 }
 
