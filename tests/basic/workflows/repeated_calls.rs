@@ -91,6 +91,27 @@ async fn a_second_card_replaces_a_declined_one(w: &World) {
     worker.stop().await;
 }
 
+async fn a_saga_that_owes_a_refund_is_not_replaced(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let call = |card| flow_cannot_refund::enqueue(card).idempotency_key("17").replace_failed().on(&fixture.client);
+    let first = call(0).await.unwrap();
+    assert_eq!(fixture.runs_out(&first).await.status, Status::DeadLettered);
+    worker.stop().await;
+
+    let error = call(4).await.unwrap_err();
+    assert!(matches!(&error, EnqueueError::NotSucceeded { id, .. } if id == first.id()), "{error}");
+    assert!(error.to_string().contains("requeued or discarded first"), "{error}");
+    assert_eq!(fixture.client.discard(first.id(), "").await.unwrap(), ActionOutcome::Done);
+    assert!(!call(4).await.unwrap().is_duplicate());
+}
+
+#[dtq::task]
+async fn flow_cannot_refund(flow: &Flow, card: u32) -> Result<(), TaskError> {
+    flow.compensate(step_fail::enqueue(String::new()));
+    Ok(flow.run(ships::enqueue(17, card)).await?)
+}
+
 #[dtq::task(idempotency_key = "{photo}")]
 async fn resizes(photo: u32, #[arg(default)] sharpen: bool, #[arg(compare = false)] trace: Option<u32>) {
     let _ = (photo, sharpen, trace);
@@ -197,6 +218,7 @@ on_all_stores!(
     a_key_lasts_as_long_as_its_dead_letter,
     a_key_lasts_for_its_keep,
     a_second_card_replaces_a_declined_one,
+    a_saga_that_owes_a_refund_is_not_replaced,
     an_argument_at_its_default_is_an_absent_one,
     an_excluded_argument_may_differ,
     another_secret_makes_another_call,

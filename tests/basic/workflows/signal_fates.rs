@@ -26,15 +26,27 @@ async fn waiting(fixture: &WorkerFixture<'_>) -> Handle<u32> {
     handle
 }
 
+/// Is held up until it gets `GO`.
+#[dtq::task]
+async fn flow_late_offer(flow: &Flow) -> u32 {
+    let lapse = flow.sleep(HOUR);
+    flow.signal(GO).await;
+    dtq::select! {
+        cents = flow.signal(PAID) => cents,
+        () = lapse => 0,
+    }
+}
+
 async fn a_signal_wins_against_a_timer_that_a_live_worker_has_yet_to_fire(w: &World) {
     let fixture = WorkerFixture::new(w);
-    let worker = fixture.worker().await;
-    let handle = flow_instalments::enqueue().on(&fixture.client).await.unwrap();
-    let due = fixture.reaches(&handle, Status::Waiting).await.due_at.unwrap();
-    w.pause("default").await;
-    w.advance(due.since(w.now()) + Duration::from_millis(1));
+    let mut config = WorkerFixture::config();
+    // The jump of the clock is no gap between two heartbeats.
+    config.heartbeat = 6 * HOUR;
+    let worker = fixture.worker_with(config).await;
+    let handle = flow_late_offer::enqueue().on(&fixture.client).await.unwrap();
+    fixture.reaches(&handle, Status::Waiting).await;
+    w.advance(2 * HOUR);
     handle.signal(PAID, 5).await.unwrap();
-    w.resume("default").await;
     handle.signal(GO, ()).await.unwrap();
     assert_eq!(handle.result(TIMEOUT).await.unwrap(), 5);
     assert!(w.dead_letters().await.is_empty());
@@ -66,6 +78,33 @@ async fn signals_after_an_outage_become_dead_letters(w: &World) {
     let refusal = outcome(fixture.client.requeue([first.id.clone()])).await;
     assert!(matches!(refusal, ActionOutcome::CannotContinue(_)), "{refusal}");
     assert_eq!(fixture.client.discard(&first.id, "").await.unwrap(), ActionOutcome::Done);
+}
+
+#[dtq::task]
+async fn flow_gives_up(flow: &Flow) -> Result<(), TaskError> {
+    flow.signal(GO).await;
+    Err(TaskError::permanent("sold out"))
+}
+
+async fn a_workflow_that_leaves_no_dead_letter_leaves_its_unread_signals(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    for (dead_letter, end) in [(true, Status::Cancelled), (false, Status::Failed), (true, Status::DeadLettered)] {
+        let handle = flow_gives_up::enqueue().dead_letter(dead_letter).on(&fixture.client).await.unwrap();
+        fixture.reaches(&handle, Status::Waiting).await;
+        handle.signal(PAID, 5).await.unwrap();
+        if end == Status::Cancelled {
+            handle.cancel("").await.unwrap();
+        } else {
+            handle.signal(GO, ()).await.unwrap();
+        }
+        fixture.reaches(&handle, end).await;
+
+        let [letter] = &w.dead_letters().await[..] else { panic!("not one dead letter after the end as {end}") };
+        assert_eq!(letter.task, if end == Status::DeadLettered { "flow_gives_up" } else { "dtq.unread_signal" });
+        fixture.client.discard(&letter.id, "").await.unwrap();
+    }
+    worker.stop().await;
 }
 
 async fn a_signal_with_a_key_counts_once(w: &World) {
@@ -114,6 +153,7 @@ async fn misspelled_signals_lock_nothing_out_and_can_be_dropped(w: &World) {
 on_all_stores!(
     a_signal_wins_against_a_timer_that_a_live_worker_has_yet_to_fire,
     signals_after_an_outage_become_dead_letters,
+    a_workflow_that_leaves_no_dead_letter_leaves_its_unread_signals,
     a_signal_with_a_key_counts_once,
     misspelled_signals_lock_nothing_out_and_can_be_dropped,
 );

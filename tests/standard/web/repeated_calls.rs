@@ -1,8 +1,10 @@
 //! Checks the book's table of repeated calls, through every interface that it names.
 
+use std::collections::HashSet;
+
 use dtq::Call;
 use dtq::types::Delivery;
-use dtq_tests::{AppDatabase, TIMEOUT, claim_request, eventually, queue};
+use dtq_tests::{AppDatabase, TIMEOUT, claim_request, eventually, queue, task};
 
 use super::*;
 
@@ -195,6 +197,41 @@ async fn a_key_that_the_attribute_builds_holds_for_all_callers(w: &World) {
     assert_eq!(w.stats_of(QUEUE).await.queued, 2);
 }
 
+async fn a_submitter_finds_its_task_from_before_keys_were_shared(w: &World) {
+    let api = Api::new(w).await;
+    for (order, stored, sent) in [(1, "order-1", None), (2, "mine", Some("mine"))] {
+        let payload = json!({"order": order, "cents": 500});
+        let mut old = task("repeated").queue(QUEUE).payload(payload.to_string()).build();
+        old = old.idempotent(dtq::Idempotency::new(format!("dtq-submitter:shop:{stored}")));
+        old.submitter = Some("shop".into());
+        let old = w.enqueue_new(vec![old]).await.remove(0);
+        w.succeed(&w.claim_one_of(QUEUE).await).await;
+
+        let body = json!({"task": "repeated", "payload": payload, "idempotency_key": sent}).to_string();
+        let reply = api.send("POST /tasks", &["role: submit as shop", OPERATOR[1]], &body).await;
+        assert_eq!(id_of(&reply.body), old, "{}", reply.text);
+    }
+}
+
+#[dtq::task(queue = "repeated", idempotency_key = "{photo}")]
+async fn tags_photo(photo: u32, tags: HashSet<String>) {
+    let _ = (photo, tags);
+}
+
+async fn the_order_of_a_set_in_json_makes_no_other_call(w: &World) {
+    let api = Api::new(w).await;
+    let send = async |tags: [&str; 3]| {
+        let body = json!({"task": "tags_photo", "payload": {"photo": 1, "tags": tags}});
+        api.send("POST /tasks", &OPERATOR, &body.to_string()).await
+    };
+    let first = id_of(&send(["c", "a", "b"]).await.body);
+    w.succeed(&w.claim_one_of(QUEUE).await).await;
+    assert_eq!(id_of(&send(["b", "c", "a"]).await.body), first);
+    let typed = tags_photo::enqueue(1, ["a", "b", "c"].map(String::from).into()).on(&api.client);
+    assert_eq!(typed.await.unwrap().id(), &first);
+    assert_eq!(send(["b", "c", "d"]).await.status, 422);
+}
+
 async fn a_route_returns_the_errors_of_its_calls(w: &World) {
     let route = async |State(client): State<Client>, cents: String| -> Result<(), EnqueueError> {
         repeated::enqueue(17, cents.parse().unwrap()).on(&client).await.map(drop)
@@ -215,5 +252,7 @@ async fn a_route_returns_the_errors_of_its_calls(w: &World) {
 on_all_stores!(
     the_table_of_the_book_holds,
     a_key_that_the_attribute_builds_holds_for_all_callers,
+    a_submitter_finds_its_task_from_before_keys_were_shared,
+    the_order_of_a_set_in_json_makes_no_other_call,
     a_route_returns_the_errors_of_its_calls,
 );

@@ -1,11 +1,12 @@
-//! The only dead letters are the poison tasks, the tasks that fail by design, and the committed repeats of a call
-//! whose task did not succeed.
+//! The only dead letters are the poison tasks, the tasks that fail by design, the committed repeats of a call
+//! whose task did not succeed, and the signals that a workflow had not read at its end.
 
 use std::collections::HashSet;
 
 use anyhow::ensure;
 use dtq::types::event::EventKind;
-use dtq::types::{Status, TaskId};
+use dtq::types::{Record, Status, TaskId};
+use dtq_core::store::UNREAD_SIGNAL;
 
 use super::evidence::Evidence;
 use crate::faults::POISONED_QUEUES;
@@ -29,8 +30,7 @@ pub(super) fn check(evidence: &Evidence) -> anyhow::Result<usize> {
     let letters = || evidence.store.records.values().filter(|record| record.status == Status::DeadLettered);
     for letter in letters() {
         let is_refused = owner_of_refused(letter).is_some_and(|owner| has_ended_badly(evidence, &owner));
-        // A signal that comes late or twice is kept.
-        let is_signal = letter.task == "dtq.unread_signal";
+        let is_signal = letter.task == UNREAD_SIGNAL && has_ended(evidence, &workflow_of_signal(letter)?);
         let is_expected = letter.task == "poison" || designed.contains(&letter.id) || is_refused || is_signal;
         ensure!(is_expected, "a good task is a dead letter: {letter:?}");
     }
@@ -38,6 +38,16 @@ pub(super) fn check(evidence: &Evidence) -> anyhow::Result<usize> {
     let expected = if evidence.plan.injects(Kind::Poison) { POISONED_QUEUES.len() } else { 0 };
     ensure!(poison == expected, "{poison} poison tasks are dead letters");
     Ok(letters().count())
+}
+
+fn workflow_of_signal(letter: &Record) -> anyhow::Result<TaskId> {
+    let arguments: serde_json::Value = serde_json::from_slice(&letter.payload)?;
+    Ok(serde_json::from_value(arguments["workflow"].clone())?)
+}
+
+fn has_ended(evidence: &Evidence, task: &TaskId) -> bool {
+    let mut changes = evidence.store.followed.iter().chain(&evidence.store.changes);
+    changes.any(|change| change.task == *task && change.kind.is_terminal())
 }
 
 /// Returns true if the task has ended without success, even if it was then requeued.

@@ -32,9 +32,9 @@ pub trait TaskStore: Send + Sync {
     ///    [`KeyConflict`]. Otherwise the reply contains the id of that task. A key is free once its task is deleted, or
     ///    its `keep` is over and the task is no dead letter.
     ///
-    ///    With [`NewTask::replaces_failed`], the key of a task that has ended without success counts as free. If a new
-    ///    task takes it, the old one's dead letter is discarded, unless it may owe a cleanup. If that has held the same
-    ///    ordered group, the new task gets its position.
+    ///    With [`NewTask::replaces_failed`], the key of a task that has ended without success counts as free, unless
+    ///    that is a dead letter which may owe a cleanup. If a new task takes the key, the old one's dead letter is
+    ///    discarded. If that has held the same ordered group, the new task gets its position.
     /// 2. If it has a unique key, the [`UniqueMode`] decides:
     ///    - If the mode skips duplicates, the call returns the task that owns the key, and says whether its payload
     ///      differs. The key is free once its task is deleted or finished, unless its period is still running. It is

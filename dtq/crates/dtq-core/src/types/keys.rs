@@ -22,7 +22,22 @@ pub struct PayloadHashes {
 impl PayloadHashes {
     /// Returns true if a task with this hash has the same arguments.
     pub fn matches(&self, stored: u64) -> bool {
-        self.own == stored || self.others.contains(&stored)
+        self.all().any(|hash| hash == stored)
+    }
+
+    /// Returns its own hash, and then the others.
+    pub fn all(&self) -> impl Iterator<Item = u64> {
+        std::iter::once(self.own).chain(self.others.iter().copied())
+    }
+
+    /// Also accepts the hashes of another form of the call.
+    pub fn or(mut self, form: &Self) -> Self {
+        for hash in form.all() {
+            if !self.matches(hash) {
+                self.others.push(hash);
+            }
+        }
+        self
     }
 }
 
@@ -38,8 +53,8 @@ impl PayloadHashes {
 ///
 /// # Comparing arguments
 /// Arguments are compared by value. A `null` field and an `#[arg(default)]` at its default equal a missing one.
-/// Metadata and arguments with `#[arg(compare = false)]` are ignored. The order of an array matters. A Rust call sorts
-/// a `HashSet` by the JSON text of its items, so equal sets are equal. Callers that pass JSON must use that order too.
+/// Metadata and arguments with `#[arg(compare = false)]` are ignored, and so is the order of a set. Only the types show
+/// which array is a set, so SQL and the standalone command must sort its items by their JSON text.
 ///
 /// Secrets are compared by an HMAC under the encryption key, for as long as the caller's key ring has that key.
 ///

@@ -105,7 +105,8 @@ impl Submission {
             Err(EnqueueError::NotSucceeded { id, status, .. }) => {
                 let mut view = EnqueuedView::existing(task, id);
                 view.warnings.push(format!(
-                    "The task has ended as {status}. To run this call in its place, set `replace_failed`."
+                    "The task has ended as {status}. To run this call in its place, set `replace_failed`. A saga with \
+                     something left to undo must be requeued or discarded first."
                 ));
                 view
             }

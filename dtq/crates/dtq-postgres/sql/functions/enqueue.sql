@@ -169,10 +169,17 @@ BEGIN
     RETURN _ids;
 END $$;
 
--- Discards the dead letter of a task whose idempotency key the task `_heir` has taken, unless it may owe a cleanup.
+-- Returns true for a dead letter that may owe a cleanup, which it cannot run without its key.
+CREATE FUNCTION needs_requeue(_id bigint) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN is_dead_letter(own) AND may_owe_cleanups(own, last_failure(failures) ->> 'kind')
+    FROM tasks AS own WHERE id = _id;
+END $$;
+
+-- Discards the dead letter of a task whose idempotency key the task `_heir` has taken.
 CREATE FUNCTION retire(_old tasks, _heir bigint) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    IF NOT is_dead_letter(_old) OR may_owe_cleanups(_old, last_failure(_old.failures) ->> 'kind') THEN
+    IF NOT is_dead_letter(_old) THEN
         RETURN;
     END IF;
     UPDATE tasks SET order_position = _old.order_position
@@ -202,7 +209,7 @@ RETURN (_payload_hash <> _call.payload_hash) IS TRUE AND (_payload_hash = ANY (_
 CREATE FUNCTION conflict_of_repeat(_call call, _owner bigint) RETURNS text LANGUAGE plpgsql AS $$
 BEGIN
     RETURN CASE WHEN submitter IS DISTINCT FROM _call.submitter AND _call.submitter IS NOT NULL THEN 'other_caller'
-                WHEN status > 'succeeded' AND _call.replaces_failed THEN 'replaces'
+                WHEN status > 'succeeded' AND _call.replaces_failed AND NOT needs_requeue(id) THEN 'replaces'
                 WHEN _call.ordering = 'merge' THEN NULL
                 WHEN status > 'succeeded' THEN status::text
                 WHEN has_other_arguments(_call, payload_hash) THEN 'other_arguments'

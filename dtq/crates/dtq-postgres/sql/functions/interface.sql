@@ -177,7 +177,8 @@ BEGIN
             CASE _outcome ->> 'conflict'
                 WHEN 'other_arguments' THEN 'has other arguments; give a different call a different key'
                 WHEN 'being_cancelled' THEN 'is being cancelled; when it has ended, pass replace_failed => true'
-                ELSE format('has ended as %s; to run this call in its place, pass replace_failed => true',
+                ELSE format('has ended as %s; to run this call in its place, pass replace_failed => true, but '
+                            'first requeue or discard a saga that has something left to undo',
                             _outcome ->> 'conflict') END);
     ELSIF _outcome ? 'full' THEN
         RAISE configuration_limit_exceeded USING MESSAGE = format(

@@ -36,16 +36,15 @@ impl PostgresStore {
             calls.push(merge(call_json(task), object! { "is_repeated": is_repeated }));
         }
         let locks = tasks.iter().any(|task| has_key_or_order(task) || task.group.is_some());
-        let sender = self.senders.take();
-        let mut request = object! { "locks": locks, "calls": calls, "sender": sender.name, "number": sender.call };
-        let send = || {
-            let call = self.call_with("enqueue", &request).in_queue(queue);
-            request["is_copy"] = true.into();
-            call.attach(tasks.iter().map(|task| Some(&task.payload))).send::<Vec<Outcome>>()
-        };
-        let outcomes = repeat_once(send).await?;
-        self.senders.release(sender);
-        Ok(outcomes.into_iter().map(|outcome| outcome.in_queue(queue)).collect())
+        let outcomes = self.senders.send(|sender| {
+            let mut request = object! { "locks": locks, "calls": calls, "sender": sender.name, "number": sender.call };
+            repeat_once(move || {
+                let call = self.call_with("enqueue", &request).in_queue(queue);
+                request["is_copy"] = true.into();
+                call.attach(tasks.iter().map(|task| Some(&task.payload))).send::<Vec<Outcome>>()
+            })
+        });
+        Ok(outcomes.await?.into_iter().map(|outcome| outcome.in_queue(queue)).collect())
     }
 }
 

@@ -48,6 +48,11 @@ local function is_being_cancelled(q, task)
   return task.record.cancel and not task.record.dropped and not workflows.has_committed(q, task)
 end
 
+-- Returns whether a task is a dead letter that may owe a cleanup, which it cannot run without its key.
+local function needs_requeue(task)
+  return task.record.dead and not task.defect and tasks.may_owe_cleanups(task)
+end
+
 -- Returns the reply if another task has the idempotency key of the new task. Returns nil and that task if the call
 -- replaces it.
 local function find_duplicate(q, name, payload, options, how)
@@ -56,7 +61,7 @@ local function find_duplicate(q, name, payload, options, how)
   local reply, is_other = existing(task.ended and 'existing' or 'in_progress', task, payload, options, how, task.id)
   if options.submitter and options.submitter ~= tasks.submitter(task) then return reply .. ' other_caller' end
   local has_failed = task.ended and task.status ~= 'succeeded'
-  if has_failed and how.replaces_failed then return nil, task end
+  if has_failed and how.replaces_failed and not needs_requeue(task) then return nil, task end
   if not options.merges then
     if has_failed then return reply .. ' ' .. task.status end
     if is_other then return reply .. ' other_arguments' end
@@ -149,8 +154,8 @@ function create.enqueue(q, priority, name, payload, options, text, how, refusal)
   if reply then return reply end
   if refusal and not is_successor then return refusal end -- The depth limit does not apply to such a successor.
 
-  -- The dead letter of a replaced task is discarded, unless it may owe a cleanup.
-  local retires = replaced and replaced.record.dead and not replaced.defect and not tasks.may_owe_cleanups(replaced)
+  -- The dead letter of a replaced task is discarded.
+  local retires = replaced and replaced.record.dead and not replaced.defect
   if options.ordered then
     if retires then order.inherit(q, tail, replaced) end
     options.position = tail.position

@@ -95,13 +95,13 @@ async fn has_had_tasks(store: &RedisStore, queue: &QueueName) -> Result<bool> {
 }
 
 async fn send(store: &RedisStore, tasks: &[NewTask], call: &Batch<'_>) -> Result<Vec<(usize, EnqueueOutcome)>> {
-    let sender = store.senders.take();
-    let mut command = LIBRARY.enqueue.call_with(&store.keys.root(call.queue), call.bytes);
-    command.arg(store.router.options().event_log_size).arg(&sender.name).arg(sender.call);
-    write_runs(&mut command, call.items.iter().map(|&index| &tasks[index]));
-
-    let answer = repeat_once(|| store.replicated.call(OPERATION, &LIBRARY.enqueue, &command)).await?;
-    store.senders.release(sender);
+    let answer = store.senders.send(|sender| async move {
+        let mut command = LIBRARY.enqueue.call_with(&store.keys.root(call.queue), call.bytes);
+        command.arg(store.router.options().event_log_size).arg(&sender.name).arg(sender.call);
+        write_runs(&mut command, call.items.iter().map(|&index| &tasks[index]));
+        repeat_once(|| store.replicated.call(OPERATION, &LIBRARY.enqueue, &command)).await
+    });
+    let answer = answer.await?;
 
     let unexpected = || store.router.corrupt(OPERATION, "an unexpected reply");
     let text = reply::text(answer).ok_or_else(unexpected)?;

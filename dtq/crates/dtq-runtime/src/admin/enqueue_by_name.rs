@@ -90,8 +90,13 @@ impl Definition {
         let (defaults, comparison) = (self.defaults(&name), self.comparison());
         let keep = defaults.idempotency_keep;
         let mut task = overrides.add_keys(overrides.resolve(defaults)?, built, self.unique_mode, keep);
-        // Even a call without a key needs them, because the HTTP API may give it one.
-        task.hashes = client.with_secrets(|| comparison.hashes(&task, &payload));
+        task.hashes = client.with_secrets(|| match &self.signature {
+            Some(own) if task.has_keys() && task.merge_key().is_none() => {
+                Some(comparison.hashes_of_json(&payload, &own.reencode(&payload).unwrap_or_else(|_| payload.clone())))
+            }
+            // Even a call without a key needs them, because the HTTP API may give it one.
+            _ => comparison.hashes(&task, &payload),
+        });
         task.payload = match comparison.without_defaults(&payload) {
             Cow::Owned(shorter) => shorter.into(),
             Cow::Borrowed(_) => payload,

@@ -29,15 +29,11 @@ pub(super) async fn detect(client: &Client, awaited: &Record) -> Option<ResultEr
         return None;
     }
     // A caller that was enqueued before its task became `ordered` does not block its group.
-    if waits_for_group && caller.is_ordered && order(&caller) == order(awaited) && caller.group == awaited.group {
+    if waits_for_group && caller.is_ordered && caller.order == awaited.order && caller.group == awaited.group {
         return deadlock("it comes after the current task in their ordered group");
     }
     if waits_for_key && caller.task == awaited.task && caller.unique_key == awaited.unique_key {
         return deadlock("it has the unique key of the current task, and starts only after it");
     }
     None
-}
-
-fn order(task: &Record) -> &str {
-    task.order.as_deref().unwrap_or(&task.task)
 }

@@ -128,7 +128,8 @@ pub enum EnqueueError {
     /// The task with this idempotency key has failed, expired or been cancelled. This call will not run.
     #[error(
         "task {task:?}: the key {key:?} belongs to task {id}, which has ended as {status}; to run this call in \
-         its place, set `replace_failed`, or run `requeue {id}` to repeat that task"
+         its place, set `replace_failed`, or run `requeue {id}` to repeat that task; a saga with something left to \
+         undo must be requeued or discarded first"
     )]
     #[non_exhaustive]
     NotSucceeded {

@@ -4,7 +4,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use dtq_core::store::{AdvanceRequest, ShortHistory, Transition};
-use dtq_core::types::{NewTask, TaskId};
+use dtq_core::types::{NewTask, TaskId, Timestamp};
 use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -21,6 +21,9 @@ pub(crate) trait InlineHost: Send + Sync + Debug {
 
     /// Returns true once the worker is shutting down.
     fn is_stopping(&self) -> bool;
+
+    /// Returns since when the worker has been serving the workflow's queue without an outage or a pause.
+    fn served_since(&self, now: Timestamp) -> Option<Timestamp>;
 
     /// Asks the store whether the workflow may still start work. It may not in a paused queue.
     fn may_start(&self) -> BoxFuture<'_, bool>;

@@ -4,7 +4,6 @@
 //! its task. Any other row has [`Overrides`], and a relay completes it.
 
 use std::collections::BTreeMap;
-use std::iter::once;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -126,11 +125,7 @@ pub(super) fn write_task(new: NewTask) -> Columns {
         at_ms: delay.instant().map(Timestamp::as_millis),
         idempotency,
         replace_failed: replaces_failed,
-        hashes: hashes
-            .into_iter()
-            .flat_map(|all| once(all.own).chain(all.others))
-            .map(|hash| hash.to_string())
-            .collect(),
+        hashes: hashes.iter().flat_map(PayloadHashes::all).map(|hash| hash.to_string()).collect(),
         unique,
         group,
         on_failure: on_failure.map(Arc::unwrap_or_clone),

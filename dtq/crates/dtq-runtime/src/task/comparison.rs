@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use dtq_core::internal::canonical::{self, payload_hash};
+use dtq_core::internal::canonical;
 use dtq_core::internal::codec::json;
 use dtq_core::types::{NewTask, PayloadHashes, stored_secrets};
 
@@ -74,14 +74,23 @@ impl Comparison<'_> {
         let mut hashes = secret::hashes(&without(&stored, |name, _| self.ignored.contains(&name)));
         if !self.ignored.is_empty() {
             // The task may be from before the argument was excluded.
-            let PayloadHashes { own, others } = secret::hashes(&stored);
-            hashes.others.extend(others.into_iter().chain([own]));
+            hashes = hashes.or(&secret::hashes(&stored));
         }
         // Stores have hashed defaults and ignored secrets up to the formats of 6c1a6c4b, and keep those hashes.
-        hashes.others.extend([payload_hash(&self.with_defaults(payload)), payload_hash(&stored)]);
-        hashes.others.retain(|&other| other != hashes.own);
-        hashes.others.dedup();
-        hashes
+        hashes.or(&PayloadHashes::of(&self.with_defaults(payload))).or(&PayloadHashes::of(&stored))
+    }
+
+    /// Returns the hashes of arguments that were `written` as JSON, and that a typed call would encode as `typed`.
+    pub(crate) fn hashes_of_json(&self, written: &[u8], typed: &[u8]) -> PayloadHashes {
+        let sorted_bytes = |payload: &[u8]| {
+            let mut text = canonical::call_text(&self.without_defaults(payload));
+            text.sort_unstable();
+            text
+        };
+        // The typed form has its sets in order. If it differs in more, a default in it may be a random value.
+        let (own, other) =
+            if sorted_bytes(written) == sorted_bytes(typed) { (typed, written) } else { (written, typed) };
+        self.hashes_of(own).or(&self.hashes_of(other))
     }
 }
 

@@ -87,8 +87,8 @@ pub(super) struct Journal {
     pub(super) kept_signals: Option<Position>,
     /// The latest names for which the function has waited, oldest first.
     pub(super) awaited_signals: VecDeque<String>,
-    /// Since when the worker has been running, by the store's clock. `None` in a test.
-    pub(super) up_since: Option<Timestamp>,
+    /// Since when the worker has been serving the queue without an outage or a pause. `None` in a test.
+    pub(super) served_since: Option<Timestamp>,
     /// The inline step for which the workflow has gone to its queue, and since when, unless one has started since.
     pub(super) yielded_for: Option<(Key, Timestamp)>,
     /// The steps that have become complete since the execution last looked.

@@ -3,7 +3,6 @@
 //! Results are received in the order in which they occurred, by the store's clock, even if no worker ran at the time.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use std::time::Duration;
 
 use dtq_core::types::Timestamp;
 
@@ -12,10 +11,6 @@ use super::commands::{Command, Length};
 use super::entries::{Number, Position, Received, Recorded};
 use super::futures::FutureId;
 use super::journal::Journal;
-
-/// How long after a timer is due a signal can still win against it. A workflow that is resumed later than this has been
-/// held up, as by an outage.
-const SIGNAL_GRACE: Duration = Duration::from_secs(10);
 
 /// A command whose future has neither completed nor been dropped.
 pub(super) struct Open {
@@ -149,8 +144,10 @@ impl Mailbox {
             {
                 let received = Received { command: *command, signal: Some(position) };
                 let wins = self.due_timer(journal).is_none_or(|(due, timer)| {
+                    // The sender got `Ok`, and the timer may end the workflow. Only an outage lets an offer lapse.
+                    let is_only_late = journal.served_since.is_some_and(|since| since <= due);
                     // A timer of zero length, as in `try_signal`, only asks whether a signal is waiting.
-                    self.has_zero_length(timer) || signal.at < due || is_in_grace(signal.at, due, journal)
+                    self.has_zero_length(timer) || signal.at < due || is_only_late
                 });
                 return wins.then_some((position, received));
             }
@@ -191,10 +188,4 @@ impl Mailbox {
             .find(|number| journal.tasks.get(number).is_some_and(CommandTasks::has_succeeded))
             .map(|command| Received { command, signal: None })
     }
-}
-
-/// Returns true if a signal has arrived while this worker was about to fire a timer. Its sender got `Ok` because the
-/// workflow had not ended, and the timer may end it.
-fn is_in_grace(sent_at: Timestamp, due: Timestamp, journal: &Journal) -> bool {
-    journal.up_since.is_some_and(|since| since <= due) && sent_at.since(due) <= SIGNAL_GRACE
 }

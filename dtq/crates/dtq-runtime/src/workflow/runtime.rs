@@ -11,7 +11,6 @@ use dtq_core::internal::lock;
 use dtq_core::types::TaskId;
 use hashlink::LinkedHashMap;
 use tokio::sync::oneshot;
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::errors::Stop;
@@ -37,7 +36,6 @@ pub struct Runtime {
     /// The workflows whose functions block their threads. Each token fires when its function has returned.
     hanging: Mutex<HashMap<TaskId, CancellationToken>>,
     host: Host,
-    started_at: Instant,
     pub(super) max_result: usize,
 }
 
@@ -66,7 +64,6 @@ impl Runtime {
             cache: Mutex::new(cache),
             hanging: Mutex::default(),
             host,
-            started_at: Instant::now(),
             max_result: usize::MAX,
         })
     }
@@ -79,11 +76,6 @@ impl Runtime {
 
     pub(super) fn is_check(&self) -> bool {
         matches!(self.host, Host::Check(_))
-    }
-
-    /// Returns how long the worker has been running. A test's time passes in jumps, during which nothing runs.
-    pub(super) fn uptime(&self) -> Option<Duration> {
-        (!self.is_check()).then(|| self.started_at.elapsed())
     }
 
     /// Returns what measures the time between two reads of a history.

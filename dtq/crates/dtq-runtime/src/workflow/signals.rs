@@ -119,9 +119,7 @@ fn protect(
         let json = value.get().as_bytes();
         let (sealed, typed) = (secret::hashes_of_plaintext(json), secret::hashes(json));
         // The repeat may come from a sender that knows more, or less, about the type.
-        let (mut hashes, other_form) = if is_sealed { (sealed, typed) } else { (typed, sealed) };
-        hashes.others.extend(other_form.others.into_iter().chain([other_form.own]));
-        SignalKey::new(name, key, hashes)
+        SignalKey::new(name, key, if is_sealed { sealed.or(&typed) } else { typed.or(&sealed) })
     });
     if !is_sealed {
         return Ok((value, key));
@@ -293,7 +291,7 @@ impl Client {
     /// Sends a signal to a [workflow](crate::Flow), which receives it with [`Flow::signal`](crate::Flow::signal).
     ///
     /// The workflow keeps the signal until it waits for it. A dead letter receives it after its requeue. If the
-    /// workflow succeeds without reading it, the signal becomes a dead letter named `dtq.unread_signal`.
+    /// workflow ends without reading it, the signal becomes a dead letter named `dtq.unread_signal`.
     ///
     /// # Errors
     /// Awaiting the call returns:

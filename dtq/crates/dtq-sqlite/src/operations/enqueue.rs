@@ -67,7 +67,7 @@ fn duplicate(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<Option<Enqueue
         && txn
             .conn
             .exists("SELECT 1 FROM tasks WHERE seq = ?1 AND submitter IS NOT ?2", params![head.seq, task.submitter])?;
-    if task.replaces_failed && head.status.is_unsuccessful() && !is_foreign {
+    if task.replaces_failed && head.status.is_unsuccessful() && !is_foreign && !needs_requeue(txn, &head)? {
         return Ok(None);
     }
 
@@ -95,10 +95,15 @@ fn idempotency_owner(txn: &QueueTxn<'_>, task: &NewTask) -> JobResult<Option<Hea
     Ok(txn.owner_for(&task.task, Kind::Idempotency, &idempotency.key)?.and_then(|(_, head)| head))
 }
 
-/// Discards the dead letter of a task whose idempotency key the task `heir` has taken, unless it may owe a cleanup.
+/// Returns true for a dead letter that may owe a cleanup, which it cannot run without its key.
+fn needs_requeue(txn: &QueueTxn<'_>, head: &Head) -> JobResult<bool> {
+    let owes_cleanups = last_failure(txn.conn, head.seq)?.is_some_and(|failure| head.may_owe_cleanups(failure.kind));
+    Ok(owes_cleanups && head.status == Status::DeadLettered && !head.discarded)
+}
+
+/// Discards the dead letter of a task whose idempotency key the task `heir` has taken.
 fn retire(txn: &mut QueueTxn<'_>, old: &Head, heir: i64) -> JobResult<()> {
-    let owes_cleanups = last_failure(txn.conn, old.seq)?.is_some_and(|failure| old.may_owe_cleanups(failure.kind));
-    if old.status != Status::DeadLettered || old.discarded || owes_cleanups {
+    if old.status != Status::DeadLettered || old.discarded {
         return Ok(());
     }
     if old.flags.holds_group() {

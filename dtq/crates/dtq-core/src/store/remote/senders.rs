@@ -7,7 +7,7 @@ use crate::internal::lock;
 use crate::store::{Result, StoreError};
 
 /// Numbers the calls, so that the server detects a repeated one. A sender has at most one call in progress.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Sender {
     /// A name that no other sender has.
     pub name: String,
@@ -20,17 +20,16 @@ pub struct Sender {
 pub struct Senders(Mutex<Vec<Sender>>);
 
 impl Senders {
-    /// Returns a sender for the next call.
-    pub fn take(&self) -> Sender {
-        match lock(&self.0).pop() {
+    /// Makes a call as one of the senders. After an error that sender is dropped, because the server may still receive
+    /// its call.
+    pub async fn send<T, F: Future<Output = Result<T>>>(&self, call: impl FnOnce(Sender) -> F) -> Result<T> {
+        let sender = match lock(&self.0).pop() {
             Some(idle) => Sender { call: idle.call + 1, ..idle },
             None => Sender { name: unique_id().simple().to_string(), call: 1 },
-        }
-    }
-
-    /// Lets a later call use a sender. Not after an error, because the server may still receive its call.
-    pub fn release(&self, sender: Sender) {
+        };
+        let reply = call(sender.clone()).await?;
         lock(&self.0).push(sender);
+        Ok(reply)
     }
 }
 

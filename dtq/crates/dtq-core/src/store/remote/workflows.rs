@@ -49,8 +49,7 @@ impl<T: Transport> WorkflowStore for T {
 
 /// Returns the `text` of a key and its `hashes`, of which the first is stored.
 pub fn encode_signal_key(SignalKey { text, hashes }: &SignalKey) -> Value {
-    let hashes = [hashes.own].into_iter().chain(hashes.others.iter().copied());
-    json!({ "text": text, "hashes": Value::from_iter(hashes.map(|hash| hash.cast_signed().to_string())) })
+    json!({ "text": text, "hashes": Value::from_iter(hashes.all().map(|hash| hash.cast_signed().to_string())) })
 }
 
 /// Returns the attachment for a new entry of a history.

@@ -11,7 +11,7 @@ use std::time::Duration;
 use dtq_core::internal::simulation::in_process;
 use dtq_core::internal::{boxed, lock};
 use dtq_core::store::{AdvanceRequest, ShortHistory, Transition};
-use dtq_core::types::{Backoff, Delivery, ErrorKind, Failure, Lease};
+use dtq_core::types::{Backoff, Delivery, ErrorKind, Failure, Lease, Timestamp};
 use futures_util::future::BoxFuture;
 use tokio::time::timeout;
 use tracing::Instrument;
@@ -72,6 +72,10 @@ impl InlineHost for WorkflowHost {
 
     fn is_stopping(&self) -> bool {
         self.executor.worker.stopping.is_cancelled()
+    }
+
+    fn served_since(&self, now: Timestamp) -> Option<Timestamp> {
+        self.executor.worker.contact.served_since(self.delivery.lease.task_id.queue(), now)
     }
 
     fn may_start(&self) -> BoxFuture<'_, bool> {

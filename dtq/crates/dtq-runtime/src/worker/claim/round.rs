@@ -260,6 +260,7 @@ impl ClaimLoop {
     fn record_reply(&self, queue: &Queue, part: Option<&Part>, claimed: &ClaimReply) {
         if self.claims_tasks() {
             queue.claimed(claimed);
+            self.worker().contact.record_claim(&queue.name, claimed.paused);
         }
         if !claimed.deliveries.is_empty() {
             self.worker().giving_way.record_success(RECEIVE);

@@ -3,6 +3,8 @@
 //! During an outage no worker can renew a lease or send a heartbeat. The first worker that claims afterwards
 //! must not conclude that the others died. So a worker reclaims tasks only after a heartbeat timeout of
 //! contact without a gap. By then every live worker has renewed its leases.
+//!
+//! The same contact tells a timer that is only late from one that has lapsed during an outage.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -28,6 +30,8 @@ pub(crate) struct StoreContact {
 struct Span {
     first: Timestamp,
     latest: Timestamp,
+    /// `None` while the queue is paused.
+    served_since: Option<Timestamp>,
 }
 
 impl StoreContact {
@@ -48,7 +52,7 @@ impl StoreContact {
                 return false;
             }
         }
-        spans.insert(queue.clone(), Span { first: at, latest: at });
+        spans.insert(queue.clone(), Span { first: at, latest: at, served_since: Some(at) });
         true
     }
 
@@ -60,10 +64,22 @@ impl StoreContact {
         }
     }
 
+    /// Records whether a claim has found the queue paused.
+    pub(crate) fn record_claim(&self, queue: &QueueName, is_paused: bool) {
+        if let Some(span) = lock(&self.spans).get_mut(queue) {
+            span.served_since = if is_paused { None } else { span.served_since.or(Some(span.latest)) };
+        }
+    }
+
+    /// Returns since when this worker has been serving a queue without an outage or a pause.
+    pub(crate) fn served_since(&self, queue: &QueueName, now: Timestamp) -> Option<Timestamp> {
+        lock(&self.spans).get(queue).filter(|span| now <= span.latest.plus(self.longest_gap()))?.served_since
+    }
+
     /// Returns the store's time until which this worker may reclaim tasks, or `None` if the contact is too
     /// short. A claim that arrives later may have been delayed by an outage.
     pub(crate) fn reclaims_until(&self, queue: &QueueName) -> Option<Timestamp> {
-        let Span { first, latest } = *lock(&self.spans).get(queue)?;
+        let Span { first, latest, .. } = *lock(&self.spans).get(queue)?;
         let long_enough = latest.since(first) >= self.heartbeat_timeout.max(RECONNECT_TIME);
         if long_enough { Some(latest.plus(self.longest_gap())) } else { None }
     }
@@ -114,6 +130,20 @@ mod tests {
                 "{back}"
             );
         }
+    }
+
+    #[test]
+    fn a_queue_is_served_since_its_last_outage_or_pause() {
+        let queue = QueueName::default();
+        let contact = after([50, 100, 102]);
+        assert_eq!(contact.served_since(&queue, second(103)), Some(second(100)));
+        assert_eq!(contact.served_since(&queue, second(110)), None, "the worker was frozen");
+
+        contact.record_claim(&queue, true);
+        contact.heartbeat_at(&queue, second(104));
+        assert_eq!(contact.served_since(&queue, second(104)), None);
+        contact.record_claim(&queue, false);
+        assert_eq!(contact.served_since(&queue, second(105)), Some(second(104)));
     }
 
     #[test]

@@ -37,12 +37,7 @@ impl Attempt<'_> {
             let (timer, waits_for) = match next {
                 Next::Wait { until, waits_for } => (until, waits_for),
                 Next::Continue(payload) => return self.continue_as_new(&mut execution.journal, payload).await,
-                Next::End(outcome) => {
-                    if matches!(outcome, AttemptOutcome::Succeeded(_)) {
-                        self.keep_unread_signals(&mut execution).await?;
-                    }
-                    return Ok(self.end(&execution.journal, outcome));
-                }
+                Next::End(outcome) => return self.end(&mut execution, outcome).await,
             };
             let clock_is_set = self.runtime.clock().next_change();
             let Some(pause) = self.situation(&execution).pause(timer) else {

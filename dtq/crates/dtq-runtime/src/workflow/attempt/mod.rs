@@ -260,7 +260,7 @@ impl Attempt<'_> {
     /// Runs the function on a workflow thread until it waits or ends, and verifies the replay if necessary.
     async fn execute(&self, mut execution: Box<Execution>) -> Result<(Box<Execution>, Next), Abort> {
         execution.max_result = self.runtime.max_result;
-        execution.journal.up_since = self.runtime.uptime().map(|uptime| execution.journal.now.minus(uptime));
+        execution.journal.served_since = self.inline.host.served_since(execution.journal.now);
         let program = execution.program().clone();
         let (mut execution, next) =
             self.runtime.run(&program, move || execution.run().map(|next| (execution, next))).await?;
@@ -363,16 +363,17 @@ impl Attempt<'_> {
     }
 
     /// Ends a workflow whose progress is stored.
-    fn end(&self, journal: &Journal, outcome: AttemptOutcome) -> AttemptOutcome {
-        if !journal.tasks.values().any(CommandTasks::is_in_store) {
+    async fn end(&self, execution: &mut Execution, outcome: AttemptOutcome) -> Result<AttemptOutcome, Abort> {
+        let outcome = fail_after_timeout(&execution.journal, outcome);
+        // A dead letter keeps its signals for the requeue.
+        if outcome.failure().is_none() || !self.ctx.policy().dead_letter {
+            self.keep_unread_signals(execution).await?;
+            self.report_unread_signals(&execution.journal);
+        }
+        if !execution.journal.tasks.values().any(CommandTasks::is_in_store) {
             self.inline.host.leave_no_steps();
         }
-        let outcome = fail_after_timeout(journal, outcome);
-        // A dead letter keeps its signals for the requeue.
-        if outcome.failure().is_none() {
-            self.report_unread_signals(journal);
-        }
-        outcome
+        Ok(outcome)
     }
 
     /// Gives the tasks to enqueue their inherited metadata, and checks them before anything is written.

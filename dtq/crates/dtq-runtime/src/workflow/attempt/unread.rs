@@ -16,7 +16,7 @@ use crate::workflow::execution::Execution;
 use crate::workflow::journal::{Journal, ReceivedSignal};
 
 const REASON: &str =
-    "its workflow has succeeded without reading this signal; act on it if it still matters, then discard it";
+    "its workflow has ended without reading this signal; act on it if it still matters, then discard it";
 
 /// The arguments of the dead letter.
 #[derive(Serialize)]
