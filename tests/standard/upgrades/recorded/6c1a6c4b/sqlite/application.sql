@@ -1,0 +1,32 @@
+PRAGMA auto_vacuum = 0;
+PRAGMA journal_mode = wal;
+PRAGMA user_version = 0;
+PRAGMA application_id = 0;
+BEGIN;
+CREATE TABLE dtq_outbox (
+    seq        INTEGER PRIMARY KEY,
+    token      TEXT NOT NULL UNIQUE DEFAULT (lower(hex(randomblob(16))))
+               CHECK (length(token) = 32 AND length(CAST(token AS BLOB)) = 32 AND token NOT GLOB '*[^0-9a-f]*'),
+    created_at REAL NOT NULL DEFAULT ((julianday('now') - 2440587.5) * 86400),
+    due_at     REAL NOT NULL DEFAULT 0,    -- when a relay sends the row next
+    error      TEXT,                       -- why the row could not be applied
+    queue      TEXT NOT NULL,
+    task       TEXT NOT NULL,
+    options    TEXT NOT NULL DEFAULT '{}', -- JSON
+    payload    TEXT NOT NULL               -- JSON
+) STRICT;
+CREATE INDEX dtq_outbox_due ON dtq_outbox (due_at, seq);
+CREATE TABLE dtq_outbox_owner (
+    id       INTEGER PRIMARY KEY CHECK (id = 1),
+    store    TEXT NOT NULL,
+    location TEXT NOT NULL
+) STRICT;
+CREATE TABLE dtq_inbox (
+    key        TEXT NOT NULL PRIMARY KEY,
+    expires_at REAL NOT NULL
+) STRICT, WITHOUT ROWID;
+CREATE INDEX dtq_inbox_expiry ON dtq_inbox (expires_at);
+INSERT INTO dtq_outbox VALUES (1, 'f9ad5f769548aff642663134ad6528aa', 1767226200.0379846, 1767226261.1110077, NULL, 'default', 'work', '{"resolved":{"priority":5,"policy":{"max_attempts":30,"max_crashes":5,"timeout_ms":null,"retention_ms":3600000,"ttl_ms":null,"dead_letter":true,"workflow":false}}}', '{"name":"relayed","act":"Succeeds"}');
+INSERT INTO dtq_outbox VALUES (2, '7999735e94c0652d237710d081722413', 1767228600.0219896, 0.0, NULL, 'default', 'work', '{"resolved":{"priority":5,"policy":{"max_attempts":30,"max_crashes":5,"timeout_ms":null,"retention_ms":3600000,"ttl_ms":null,"dead_letter":true,"workflow":false}}}', '{"name":"in the outbox","act":"Succeeds"}');
+INSERT INTO dtq_outbox_owner VALUES (1, '04fa2af7fdd5478a8d275610713d4360', '/dtq.db on example');
+COMMIT;
