@@ -12,7 +12,7 @@ case "${1:-}" in
     *) fail "$USAGE" ;;
 esac
 
-echo "On two cores, this takes about 10 minutes the first time, and 3 minutes after that."
+echo "On two cores, this takes about 15 minutes the first time, and 4 minutes after that."
 need_redis
 need_postgres
 

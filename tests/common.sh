@@ -4,7 +4,12 @@
 # The tests start their own servers, so libpq's variables must not apply.
 for variable in ${!PG*}; do unset "$variable"; done
 
-step() { printf '\n== %s (after %d s)\n' "$*" "$SECONDS"; }
+# Prints how long the previous step took, and the title of the next.
+step() {
+    [ -z "${step_began:-}" ] || printf '== took %d s, %d s in all\n' "$((SECONDS - step_began))" "$SECONDS"
+    step_began=$SECONDS
+    printf '\n== %s\n' "$*"
+}
 
 fail() { echo "$*" >&2; exit 1; }
 
