@@ -644,3 +644,12 @@ fn a_loser_in_doubt_does_not_undo_the_winner() {
     let script = [Start(0, V1, vec![]), Enqueue(call(0)), Wait(30), Operate(One(Cancel, Fitting(1)))];
     check(&Scenario { seed: 175, ..Scenario::new(functions, script) });
 }
+
+#[test]
+fn a_requeued_run_of_a_scheduled_workflow_does_not_stop_its_schedule() {
+    let schedule = Scheduled(Schedule { every: None, missed: RunAll, may_overlap: false });
+    let functions = [Function { options: vec![schedule], ..workflow(3, [Listen(200)]) }];
+    let requeue = Insist(RequeueSucceeded(Fitting(2)));
+    let script = [Start(0, V1, vec![]), Wait(200), Pause(90_000), Wait(200), Wait(200), requeue];
+    check(&Scenario { seed: 1766, ..Scenario::new(functions, script) });
+}

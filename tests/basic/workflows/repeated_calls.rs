@@ -32,6 +32,46 @@ async fn a_retry_repeats_its_keyed_enqueues(w: &World) {
     worker.stop().await;
 }
 
+#[dtq::task(max_attempts = 2, backoff = fixed("1s"))]
+async fn ships_two(ctx: &Context) -> Result<(), TaskError> {
+    let declined = ships::enqueue(1, 0).await?;
+    if ctx.attempt() == 1 {
+        let has_failed = async || declined.status().await.unwrap().filter(|status| status.is_terminal());
+        eventually("the first one fails", has_failed).await;
+        return Err("killed".into());
+    }
+    ships::enqueue(2, 4).await?;
+    Ok(())
+}
+
+async fn a_retry_gets_past_its_own_call_that_has_failed(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = ships_two::enqueue().on(&fixture.client).await.unwrap();
+    assert_eq!(fixture.runs_out(&handle).await.status, Status::Succeeded);
+    assert_eq!(w.dead_letters().await.len(), 1);
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn flow_ships_again(flow: &Flow) {
+    flow.enqueue(ships::enqueue(17, 0));
+}
+
+async fn a_requeue_of_all_dead_letters_runs_a_repeated_call_once(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let first = ships::enqueue(17, 0).on(&fixture.client).await.unwrap();
+    fixture.reaches(&first, Status::DeadLettered).await;
+    flow_ships_again::enqueue().on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap();
+    worker.stop().await;
+
+    let report = fixture.client.tasks().status(Status::DeadLettered).requeue("").await.unwrap();
+    assert_eq!((w.status(first.id()).await, w.stats().await.queued), (Status::Queued, 1));
+    let [copy] = &report.refused[..] else { panic!("{report:?}") };
+    assert_eq!(outcome(fixture.client.requeue([copy.id.clone()])).await, ActionOutcome::Done);
+}
+
 async fn a_key_lasts_as_long_as_its_dead_letter(w: &World) {
     let call = || ships::enqueue(17, 0).on(&w.client());
     let first = call().await.unwrap();
@@ -101,14 +141,14 @@ async fn a_saga_that_owes_a_refund_is_not_replaced(w: &World) {
 
     let error = call(4).await.unwrap_err();
     assert!(matches!(&error, EnqueueError::NotSucceeded { id, .. } if id == first.id()), "{error}");
-    assert!(error.to_string().contains("requeued or discarded first"), "{error}");
+    assert!(error.to_string().contains("requeue or discard it first"), "{error}");
     assert_eq!(fixture.client.discard(first.id(), "").await.unwrap(), ActionOutcome::Done);
     assert!(!call(4).await.unwrap().is_duplicate());
 }
 
 #[dtq::task]
 async fn flow_cannot_refund(flow: &Flow, card: u32) -> Result<(), TaskError> {
-    flow.compensate(step_fail::enqueue(String::new()));
+    flow.compensate(ships::enqueue(0, 0));
     Ok(flow.run(ships::enqueue(17, card)).await?)
 }
 
@@ -215,6 +255,8 @@ async fn calls_for_two_queues_cannot_be_enqueued_together(w: &World) {
 
 on_all_stores!(
     a_retry_repeats_its_keyed_enqueues,
+    a_retry_gets_past_its_own_call_that_has_failed,
+    a_requeue_of_all_dead_letters_runs_a_repeated_call_once,
     a_key_lasts_as_long_as_its_dead_letter,
     a_key_lasts_for_its_keep,
     a_second_card_replaces_a_declined_one,

@@ -107,6 +107,36 @@ async fn a_workflow_that_leaves_no_dead_letter_leaves_its_unread_signals(w: &Wor
     worker.stop().await;
 }
 
+async fn a_requeue_does_not_read_a_signal_that_is_a_dead_letter(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_late_offer::enqueue().on(&fixture.client).await.unwrap();
+    fixture.reaches(&handle, Status::Waiting).await;
+    handle.signal(PAID, 5).await.unwrap();
+    handle.cancel("").await.unwrap();
+    fixture.reaches(&handle, Status::Cancelled).await;
+
+    assert_eq!(outcome(fixture.client.requeue([handle.id().clone()])).await, ActionOutcome::Done);
+    handle.signal(PAID, 6).await.unwrap();
+    handle.signal(GO, ()).await.unwrap();
+    assert_eq!((handle.result(TIMEOUT).await.unwrap(), w.dead_letters().await.len()), (6, 1));
+    worker.stop().await;
+}
+
+async fn a_replaced_dead_letter_stays_if_it_has_a_signal(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let call = || flow_gives_up::enqueue().idempotency_key("17").replace_failed().on(&fixture.client);
+    let first = call().await.unwrap();
+    first.signal(GO, ()).await.unwrap();
+    fixture.reaches(&first, Status::DeadLettered).await;
+    first.signal(PAID, 5).await.unwrap();
+
+    assert!(!call().await.unwrap().is_duplicate());
+    assert_eq!(Vec::from_iter(w.dead_letters().await.into_iter().map(|letter| letter.id)), [first.id().clone()]);
+    worker.stop().await;
+}
+
 async fn a_signal_with_a_key_counts_once(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
@@ -154,6 +184,8 @@ on_all_stores!(
     a_signal_wins_against_a_timer_that_a_live_worker_has_yet_to_fire,
     signals_after_an_outage_become_dead_letters,
     a_workflow_that_leaves_no_dead_letter_leaves_its_unread_signals,
+    a_requeue_does_not_read_a_signal_that_is_a_dead_letter,
+    a_replaced_dead_letter_stays_if_it_has_a_signal,
     a_signal_with_a_key_counts_once,
     misspelled_signals_lock_nothing_out_and_can_be_dropped,
 );

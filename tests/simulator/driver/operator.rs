@@ -437,8 +437,11 @@ impl Driver<'_> {
             arguments.retain(|_, value| !value.is_null());
         }
         match self.requeue(Some(id), &["--restart", "--arguments", &arguments.to_string()]).await {
-            // The latest version has rejected the arguments.
-            Err(error) if error.detail.contains(&format!("task {:?}: ", record.task)) => {
+            // The latest version has rejected the arguments, or lacks the function that could protect their secrets.
+            Err(error)
+                if error.detail.contains(&format!("task {:?}: ", record.task))
+                    || error.detail.contains("`input` is a secret") =>
+            {
                 self.run.ledger().note(error.detail);
                 Ok(Answer::of(false))
             }

@@ -27,7 +27,7 @@ impl Driver<'_> {
         for task in self.listing.iter().filter(|task| previous.iter().all(|known| known.id != task.id)) {
             if let Some(record) = self.client.get(&task.id).await? {
                 program::identify(&mut self.run.ledger(), &record.id, &record.task, &record.payload, &record.metadata);
-                let is_refusal = |first: &Attempt| first.failure.message.starts_with("its key belongs to task");
+                let is_refusal = |first: &Attempt| first.failure.kind == ErrorKind::Refused;
                 self.run.ledger().task(&record.id).is_refusal = record.attempts.first().is_some_and(is_refusal);
             }
         }

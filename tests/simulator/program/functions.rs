@@ -77,20 +77,20 @@ pub(crate) async fn asynchronous(
 pub(super) async fn with_added_argument(
     ctx: &Context,
     #[state] process: &Process,
-    key: u8,
-    group: u8,
-    input: Input,
+    #[arg(default)] key: u8,
+    #[arg(default)] group: u8,
+    #[arg(default)] input: Input,
     added: u8,
 ) -> Returned {
     asynchronous(ctx, process, key, group, input, Some(added)).await
 }
 
-#[dtq::task]
+#[dtq::task(removed = ["key", "group"])]
 pub(super) fn plain(ctx: &Context, #[state] process: &Process, #[arg(default)] input: Input) -> Returned {
     process.outcome(input.behaviour, process.record_run(&input, ctx.metadata()), ctx.task_id().to_string())
 }
 
-#[dtq::task(batch(size = 3, wait = "1s"))]
+#[dtq::task(batch(size = 3, wait = "1s"), removed = ["key", "group"])]
 pub(super) async fn batch(#[state] process: &Process, #[each] input: Vec<Input>) -> Vec<Returned> {
     let run = |input: Input| {
         let is_first_run = process.record_run(&input, &Metadata::new());

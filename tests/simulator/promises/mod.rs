@@ -52,7 +52,7 @@ pub(crate) enum Promise {
     /// A call with an idempotency key returns the task of that key if it has the same arguments, including its secrets,
     /// and otherwise never.
     RepeatedCallsAreHarmless,
-    /// No task takes the idempotency key of a dead letter, unless its call replaces that.
+    /// No task takes the idempotency key of a dead letter, unless its call replaces that or is a cleanup.
     KeysLastAsLongAsDeadLetters,
     /// No listing, record or command shows a secret.
     SecretsStayHidden,

@@ -37,7 +37,12 @@ pub(super) fn check(run: &Run, ledger: &Ledger) -> Vec<Violation> {
             let (Some(end), Some(start)) = (earlier.task.ends().next(), later.task.first(EventKind::Started)) else {
                 continue;
             };
-            let holds = earlier.call.function.ordered() == Some(true) && end.kind == EventKind::DeadLettered;
+            let may_be_replaced = members.iter().any(|other| {
+                other.call.replaces && other.call.name == earlier.call.name && other.call.key == earlier.call.key
+            });
+            let holds = earlier.call.function.ordered() == Some(true)
+                && end.kind == EventKind::DeadLettered
+                && !may_be_replaced;
 
             let promise = if start.number < end.number {
                 Promise::OrderedWorkRunsInOrder

@@ -4,7 +4,7 @@ use dtq::types::{Status, TaskSummary};
 use dtq::{EnqueueError, Handle};
 
 use super::{Promise, Violation};
-use crate::ledger::Ledger;
+use crate::ledger::{CallEntry, Ledger, Role};
 
 /// Checks the reply to a direct call.
 pub(crate) fn check_repetition(ledger: &mut Ledger, label: &str, reply: &Result<Handle<String>, EnqueueError>) {
@@ -33,7 +33,7 @@ pub(super) fn check_dead_letters(ledger: &Ledger, listing: &[TaskSummary]) -> Ve
         // The key of a call that merges passes to its successor, and a step that its workflow drops releases its key.
         let may_pass_on = letter.unique_key.is_some()
             || letter.is_step
-            || ledger.calls.values().any(|call| call.replaces && call.name == letter.task);
+            || ledger.calls.values().any(|call| takes_keys(call) && call.name == letter.task);
         if let Some(other) = listing.iter().find(|other| other.id > letter.id && key(other) == key(letter))
             && !may_pass_on
         {
@@ -42,4 +42,9 @@ pub(super) fn check_dead_letters(ledger: &Ledger, listing: &[TaskSummary]) -> Ve
         }
     }
     violations
+}
+
+/// A cleanup takes the key of a task that has finished before it was declared.
+fn takes_keys(call: &CallEntry) -> bool {
+    call.replaces || matches!(call.role, Role::Undoes(..) | Role::Compensation | Role::Final)
 }

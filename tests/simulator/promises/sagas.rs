@@ -342,7 +342,8 @@ impl Saga<'_> {
         let inspection = events.iter().find(|event| event.seen > since).map_or(0, |event| event.seen);
         let is_of_round = |event: &&Event| !follows_pivot || self.ledger.has_acted_between(inspection, event.seen);
         let suspensions = events.iter().filter(|event| event.kind == EventKind::Suspended).filter(is_of_round);
-        Some(tasks.chain(suspensions).map(|event| event.at).min()?.plus(call.timeout?))
+        // The clock may have been set back, so the first event need not have the earliest time.
+        Some(tasks.chain(suspensions).min_by_key(|event| (event.seen, event.at))?.at.plus(call.timeout?))
     }
 
     fn resumption(&self) -> Option<String> {

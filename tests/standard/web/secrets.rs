@@ -32,6 +32,11 @@ async fn flow_verifies(flow: &Flow, login: Option<Login>) -> bool {
     login.is_none() && (count, unlisted) == (1, 2) && code.expose() == "t0ps3cret" && unnamed[0] == code
 }
 
+#[dtq::task]
+async fn reports_verification(failed: FailedTask<flow_verifies>) {
+    let _ = failed;
+}
+
 async fn no_interface_stores_a_secret_plainly(w: &World) {
     let mut fixture = WorkerFixture::new(w);
     fixture.client = fixture.client.with_key_ring(KeyRing::new("1", [1; 32]).unwrap());
@@ -44,6 +49,9 @@ async fn no_interface_stores_a_secret_plainly(w: &World) {
     let login = r#"{"login": {"Tokens": {"by_user": {"1": {"Mail": [["Mail", "t0ps3cret"]]}}}}}"#;
     let standalone = |arguments: &[&str]| ProgramFixture::new(w).dtq(arguments).err;
     assert!(standalone(&["enqueue", "flow_verifies", login]).contains("`login` is a secret"));
+    let failed =
+        format!(r#"{{"failed": {{"id": "{id}", "error": {{"kind": "error", "message": ""}}, "args": {login}}}}}"#);
+    assert!(standalone(&["enqueue", "reports_verification", &failed]).contains("`failed` is a secret"));
     for name in ["code", "unnamed"] {
         let error = standalone(&["signal", "send", &id, name, r#""t0ps3cret""#]);
         assert!(error.contains("may have a secret"), "{error}");

@@ -137,8 +137,8 @@ async fn a_discard_or_a_purge_releases_a_held_group(w: &World) {
         assert_eq!(w.limits().await.held_group_count, 0);
     }
     w.requeue(&first).await;
-    w.succeed(&only(w, &third).await).await;
-    only(w, &first).await;
+    w.succeed(&only(w, &first).await).await;
+    only(w, &third).await;
 }
 
 async fn a_dead_letter_that_holds_its_group_does_not_expire(w: &World) {
@@ -183,19 +183,21 @@ async fn keys_and_the_depth_limit_apply_to_waiting_tasks(w: &World) {
 async fn random_operations_keep_the_order(w: &World) {
     let mut random = fastrand::Rng::with_seed(34);
     let mut group = VecDeque::new();
-    let mut dead_letters = Vec::new();
+    let (mut dead_letters, mut begun) = (Vec::new(), None);
     for _ in 0..sized(150, 300) {
         match random.u8(..8) {
             0..=2 => group.extend(enqueue::<1>(w, Release).await),
             3 if !group.is_empty() => drop(w.cancel(&group.remove(random.usize(..group.len())).unwrap()).await),
             4 if !dead_letters.is_empty() => {
-                // It returns to its place, but the task at the front stays there.
+                // It returns to its place, but a task that has begun stays at the front.
                 let id = dead_letters.swap_remove(random.usize(..dead_letters.len()));
                 w.requeue(&id).await;
-                group.insert(group.iter().skip(1).filter(|other| **other < id).count() + group.len().min(1), id);
+                begun.take_if(|begun| *begun == id);
+                let is_ahead = |other: &&TaskId| **other < id || Some(*other) == begun.as_ref();
+                group.insert(group.iter().filter(is_ahead).count(), id);
             }
             _ if group.is_empty() => assert_none_starts(w).await,
-            5 => w.retry(&only(w, &group[0]).await, Duration::ZERO).await,
+            5 => w.retry(&only(w, begun.insert(group[0].clone())).await, Duration::ZERO).await,
             6 => w.succeed(&only(w, &group.pop_front().unwrap()).await).await,
             _ => {
                 w.fail(&only(w, &group[0]).await).await;
@@ -218,7 +220,22 @@ async fn a_dead_letter_that_owes_a_cleanup_does_not_expire(w: &World) {
     w.requeue(&running.lease.task_id).await;
 }
 
+/// The runs of a schedule can be such workflows.
+async fn a_started_workflow_is_not_requeued_behind_another_task(w: &World) {
+    let running = w.running(hook(Release).workflow()).await;
+    w.store().advance(dtq_tests::workflow_requests::first_advance(&running.lease, Vec::new())).await.unwrap();
+    let [later] = enqueue(w, Release).await;
+    w.fail(&running).await;
+
+    let id = &running.lease.task_id;
+    assert_eq!(w.try_requeue(id).await, ActionOutcome::KeyConflict(later.clone()));
+    w.succeed(&only(w, &later).await).await;
+    assert_eq!(w.try_requeue(id).await, ActionOutcome::Done);
+    assert_eq!(w.status(id).await, Status::Queued);
+}
+
 on_all_stores! {
+    a_started_workflow_is_not_requeued_behind_another_task,
     a_dead_letter_that_owes_a_cleanup_does_not_expire,
     later_tasks_wait_and_other_groups_run,
     no_unfinished_attempt_lets_the_next_task_start,

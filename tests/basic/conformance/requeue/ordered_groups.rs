@@ -8,15 +8,20 @@ use dtq_tests::{World, on_all_stores, task};
 
 use crate::groups::ordered_groups::{assert_none_starts, enqueue, only};
 
-async fn a_requeued_task_that_released_its_group_follows_the_one_at_the_front(w: &World) {
+async fn a_requeued_task_follows_only_one_that_has_begun(w: &World) {
     let [first, second, third] = enqueue(w, Release).await;
     w.fail(&only(w, &first).await).await;
     w.requeue(&first).await;
+    assert_eq!(w.status(&second).await, Status::Waiting);
+    w.fail(&only(w, &first).await).await;
+
+    let begun = only(w, &second).await;
+    w.requeue(&first).await;
     assert_eq!(w.status(&first).await, Status::Waiting);
-    w.succeed(&only(w, &second).await).await;
+    w.succeed(&begun).await;
     let again = only(w, &first).await;
     assert_eq!(w.status(&third).await, Status::Waiting);
-    assert_eq!((again.lease.attempt, w.record(&first).await.attempts.len()), (1, 1));
+    assert_eq!((again.lease.attempt, w.record(&first).await.attempts.len()), (1, 2));
 }
 
 async fn a_dead_letter_holds_its_group_and_is_requeued_at_the_front(w: &World) {
@@ -53,6 +58,6 @@ async fn a_requeued_task_waits_for_its_turn_beyond_its_former_time_to_live(w: &W
 
 on_all_stores! {
     a_requeued_task_waits_for_its_turn_beyond_its_former_time_to_live,
-    a_requeued_task_that_released_its_group_follows_the_one_at_the_front,
+    a_requeued_task_follows_only_one_that_has_begun,
     a_dead_letter_holds_its_group_and_is_requeued_at_the_front,
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Recurrence;
-use crate::types::{MissedRunPolicy, Schedule, Timestamp, Timing};
+use crate::types::{Schedule, Timestamp, Timing};
 
 /// A cron schedule repeats no run if the clock is set back by at most this much.
 const SMALL_SETBACK: Duration = Duration::from_secs(5 * 60);
@@ -46,10 +46,6 @@ pub fn last_run(recurrence: &Recurrence, until: Timestamp) -> Timestamp {
 /// Returns where the next period of a schedule begins. `first` is its earliest run that has no task yet. Stored times
 /// after `now` are from before the clock was set back.
 pub fn period_start(schedule: &Schedule, recurrence: &Recurrence, first: Timestamp, now: Timestamp) -> Timestamp {
-    let Schedule { covered_until, last_run_at, .. } = *schedule;
-    // If every run has its task, so have those of a worker that stores no periods.
-    let is_all = schedule.spec.missed == MissedRunPolicy::All;
-    let stored = if is_all { covered_until.max(last_run_at) } else { covered_until.or(last_run_at) };
-    let stored = stored.filter(|end| *end <= now);
+    let stored = schedule.covered_until.or(schedule.last_run_at).filter(|end| *end <= now);
     stored.unwrap_or_else(|| last_run(recurrence, first.minus(Duration::from_millis(1))))
 }

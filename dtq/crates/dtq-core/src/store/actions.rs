@@ -79,7 +79,8 @@ pub enum TaskAction {
     /// depth limit does not apply.
     ///
     /// A task is not requeued while another task owns one of its keys: [`ActionOutcome::KeyConflict`]. If its key
-    /// merges calls, only the task with the latest call is requeued: [`ActionOutcome::Superseded`].
+    /// merges calls, only the task with the latest call is requeued: [`ActionOutcome::Superseded`]. A started workflow
+    /// cannot wait for its turn, so it also has a conflict with another task at the front of its ordered group.
     Requeue {
         /// The finished tasks that may be requeued.
         from: RequeueFrom,
@@ -292,9 +293,9 @@ impl fmt::Display for ActionOutcome {
             Self::KeyConflict(owner) => {
                 write!(
                     f,
-                    "not requeued: task {owner} owns one of its keys; for a unique key, requeue after that task has \
-                     finished; if it has the same idempotency key, or waits behind this dead letter in an ordered \
-                     group, it replaces this task, so discard the dead letter"
+                    "not requeued: task {owner} owns one of its keys; for a unique key, or the turn in a schedule, \
+                     requeue after that task has finished; if it has the same idempotency key, or waits behind this \
+                     dead letter in an ordered group, it replaces this task, so discard the dead letter"
                 )
             }
             Self::Superseded { by, discarded } => {

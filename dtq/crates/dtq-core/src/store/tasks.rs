@@ -34,7 +34,7 @@ pub trait TaskStore: Send + Sync {
     ///
     ///    With [`NewTask::replaces_failed`], the key of a task that has ended without success counts as free, unless
     ///    that is a dead letter which may owe a cleanup. If a new task takes the key, the old one's dead letter is
-    ///    discarded. If that has held the same ordered group, the new task gets its position.
+    ///    discarded, unless it has unread signals. The new task then gets its position in an ordered group.
     /// 2. If it has a unique key, the [`UniqueMode`] decides:
     ///    - If the mode skips duplicates, the call returns the task that owns the key, and says whether its payload
     ///      differs. The key is free once its task is deleted or finished, unless its period is still running. It is

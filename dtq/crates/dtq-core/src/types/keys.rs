@@ -63,7 +63,7 @@ impl PayloadHashes {
 /// # Calls without a caller
 /// A row of an outbox, a call whose transaction has committed, and a workflow's detached task have no caller left that
 /// could get an error. If the key's task has other arguments or has ended without success, such a call becomes a dead
-/// letter, which you can requeue to run it anyway.
+/// letter, which you can requeue by its id to run it anyway.
 ///
 /// # When a key is taken or released
 /// If a call also has a unique key, the idempotency key is checked first. A call that is then skipped because of its

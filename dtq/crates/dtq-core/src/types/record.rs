@@ -72,6 +72,9 @@ named_enum!(
         Superseded = "superseded",
         /// The time to live ended. Only an `on_failure` task and `app failures` see this kind.
         Expired = "expired",
+        /// It never ran: a call whose key had another task when no caller was left to get the error, or a signal that
+        /// its workflow has not read. Only a requeue by its id runs such a call, because the other task may run too.
+        Refused = "refused",
     }
 
     /// Returns the name used in stores, JSON and logs.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dtq_core::internal::decode_errors::without_values;
 use dtq_core::internal::sorted_distinct;
-use dtq_core::store::StoreError;
+use dtq_core::store::{StoreError, UNREAD_SIGNAL};
 use dtq_core::types::{
     ErrorKind, Failure, FailureHandler, QueueName, Record, ScheduleOrigin, Status, TaskId, TaskSummary,
 };
@@ -300,6 +300,9 @@ impl Checker<'_> {
 
     /// Returns why the program cannot run a call, or the `on_failure` task that is stored with it.
     fn call_problem(&self, name: &str, payload: &[u8], on_failure: Option<&FailureHandler>) -> Option<String> {
+        if name == UNREAD_SIGNAL {
+            return None;
+        }
         let Some(function) = self.registry.get(name) else {
             return Some(match Signature::declared(name) {
                 Some(_) => "this program declares the task, but has no function with `#[dtq::implement]` for it".into(),

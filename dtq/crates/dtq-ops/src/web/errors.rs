@@ -302,6 +302,11 @@ impl From<SubmitError> for HttpError {
                 let detail = format!("{field}: this value was already used with a different payload; use a new one");
                 Self::invalid(detail).at(field).with(|problem| problem.id = Some(earlier))
             }
+            SubmitError::KeyOfFailed { earlier, owes_cleanups } => {
+                let remedy = EnqueueError::remedy_for_failed(owes_cleanups);
+                let detail = format!("idempotency_key: its task has another payload, and has not succeeded; {remedy}");
+                Self::invalid(detail).at("idempotency_key").with(|problem| problem.id = Some(earlier))
+            }
             SubmitError::InProgress(id) => {
                 let detail = format!("the idempotency key is in use by task {id}, which has not finished");
                 Self::conflict(detail).with(|problem| problem.id = Some(id))

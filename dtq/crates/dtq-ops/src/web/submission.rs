@@ -37,6 +37,11 @@ pub(crate) enum SubmitError {
         field: &'static str,
         earlier: TaskId,
     },
+    /// The `earlier` task has the idempotency key and another payload, and has not succeeded.
+    KeyOfFailed {
+        earlier: TaskId,
+        owes_cleanups: bool,
+    },
     /// This unfinished task has the idempotency key.
     InProgress(TaskId),
     Enqueue(EnqueueError),
@@ -100,14 +105,15 @@ impl Submission {
                 EnqueuedView::existing(task, id)
             }
             Err(EnqueueError::OtherArguments { id, .. }) => return reused(id),
-            Err(EnqueueError::NotSucceeded { id, other_arguments: true, .. }) => return reused(id),
+            Err(EnqueueError::NotSucceeded { id, other_arguments: true, .. }) if self.uses_token => return reused(id),
+            Err(EnqueueError::NotSucceeded { id, other_arguments: true, owes_cleanups, .. }) => {
+                return Err(SubmitError::KeyOfFailed { earlier: id, owes_cleanups });
+            }
             // A repeated request gets the same task, however it has ended.
-            Err(EnqueueError::NotSucceeded { id, status, .. }) => {
+            Err(EnqueueError::NotSucceeded { id, status, owes_cleanups, .. }) => {
                 let mut view = EnqueuedView::existing(task, id);
-                view.warnings.push(format!(
-                    "The task has ended as {status}. To run this call in its place, set `replace_failed`. A saga with \
-                     something left to undo must be requeued or discarded first."
-                ));
+                let remedy = EnqueueError::remedy_for_failed(owes_cleanups);
+                view.warnings.push(format!("The task has ended as {status}; {remedy}."));
                 view
             }
             Err(error) => return Err(SubmitError::Enqueue(error)),

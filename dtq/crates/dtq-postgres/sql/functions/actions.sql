@@ -135,7 +135,7 @@ DECLARE
     _has_key_or_order boolean := has_key_or_order(_task.idempotency_key, _task.unique_key, _task.ordering);
 BEGIN
     IF _has_key_or_order THEN
-        PERFORM take_keys(ARRAY[_task.id]), CASE WHEN _task.ordering <> 'merge' THEN pin_first(_task) END,
+        PERFORM take_keys(ARRAY[_task.id]), CASE WHEN _task.ordering <> 'merge' THEN make_way(_task) END,
                 join_order(ARRAY[_task.id]);
     END IF;
     IF _task.ordering = 'merge' THEN

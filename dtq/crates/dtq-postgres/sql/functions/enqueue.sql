@@ -176,10 +176,10 @@ BEGIN
     FROM tasks AS own WHERE id = _id;
 END $$;
 
--- Discards the dead letter of a task whose idempotency key the task `_heir` has taken.
+-- Discards the dead letter of a task whose idempotency key the task `_heir` has taken, unless it has unread signals.
 CREATE FUNCTION retire(_old tasks, _heir bigint) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    IF NOT is_dead_letter(_old) THEN
+    IF NOT is_dead_letter(_old) OR EXISTS (SELECT FROM workflows WHERE task = _old.id AND signals > handled_signals) THEN
         RETURN;
     END IF;
     UPDATE tasks SET order_position = _old.order_position
@@ -227,7 +227,7 @@ DECLARE
     }'), _payload);
     _task tasks := lock_task(id_of(_outcome #>> '{}'));
 BEGIN
-    PERFORM save(ARRAY[as_failed(_task, failure_of(_task, 'permanent', _message))]);
+    PERFORM save(ARRAY[as_failed(_task, failure_of(_task, 'refused', _message))]);
     RETURN _outcome;
 END $$;
 

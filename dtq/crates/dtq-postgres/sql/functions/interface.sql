@@ -177,9 +177,9 @@ BEGIN
             CASE _outcome ->> 'conflict'
                 WHEN 'other_arguments' THEN 'has other arguments; give a different call a different key'
                 WHEN 'being_cancelled' THEN 'is being cancelled; when it has ended, pass replace_failed => true'
-                ELSE format('has ended as %s; to run this call in its place, pass replace_failed => true, but '
-                            'first requeue or discard a saga that has something left to undo',
-                            _outcome ->> 'conflict') END);
+                ELSE format('has ended as %s; %s', _outcome ->> 'conflict', CASE
+                    WHEN replace_failed THEN 'that saga has something left to undo, so requeue or discard it first'
+                    ELSE 'to run this call in its place, pass replace_failed => true' END) END);
     ELSIF _outcome ? 'full' THEN
         RAISE configuration_limit_exceeded USING MESSAGE = format(
             'queue "%s" is full: its depth limit is %s; try again later, or raise the limit',

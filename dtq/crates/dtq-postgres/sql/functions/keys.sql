@@ -86,10 +86,14 @@ BEGIN
     RETURN FOUND;
 END $$;
 
--- Returns another task that owns a key of this finished one.
+-- Returns another task that owns a key of this finished one. A started workflow cannot wait for its turn, so it also
+-- conflicts with the first task of its ordered group.
 CREATE FUNCTION key_conflict(_task tasks) RETURNS text LANGUAGE plpgsql AS $$
 BEGIN
     RETURN coalesce(
+        (SELECT public_id FROM tasks
+         WHERE _task.workflow_started AND _task.ordering <> 'merge' AND id <> _task.id
+           AND id = (SELECT first_in_order(_task.queue, _task.group_name, _task.order_name, _merges => false))),
         owner_of(_task.queue, '{idempotency}', _task.idempotency_key, _task.name, _except => _task.public_id),
         CASE _task.ordering
             WHEN 'merge' THEN (

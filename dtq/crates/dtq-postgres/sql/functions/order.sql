@@ -4,7 +4,7 @@
 -- `tasks.ordering` is `release` or `hold` in an ordered group: with `hold`, no task starts after a dead letter. It is
 -- `merge` for the tasks with a unique key that merges calls.
 --
--- A requeued task returns to its position. If a later task is already at the front, that one is *pinned* there until it
+-- A requeued task returns to its position. If a later task has already begun, that one is *pinned* at the front until it
 -- ends.
 
 CREATE FUNCTION order_key(_ordering text, _unique_key text, _group text) RETURNS text IMMUTABLE
@@ -59,12 +59,17 @@ BEGIN
     ON CONFLICT (task) DO UPDATE SET held_until = NULL;
 END $$;
 
--- Pins the first task of the group to which a task is about to return, unless that is a dead letter.
-CREATE FUNCTION pin_first(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
+-- Prepares the first task of the group to which a task is about to return: pins it if it has begun, and otherwise lets
+-- it wait if it is the later one.
+CREATE FUNCTION make_way(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    _first tasks := lock_task(first_in_order(_task.queue, _task.group_name, _task.order_name, _merges => false));
 BEGIN
-    UPDATE order_members SET position = 0
-    WHERE task = (SELECT first_in_order(_task.queue, _task.group_name, _task.order_name, _merges => false))
-      AND held_until IS NULL;
+    IF _first.status <> 'queued' OR _first.attempt > 1 OR _first.workflow_started THEN
+        UPDATE order_members SET position = 0 WHERE task = _first.id AND held_until IS NULL;
+    ELSIF EXISTS (SELECT FROM order_members WHERE task = _first.id AND position > _task.order_position) THEN
+        PERFORM save(ARRAY[as_delayed(_first, 'waiting', 'infinity')]);
+    END IF;
 END $$;
 
 -- Returns true if a task waits only for earlier ones. One whose time to live has ended is left to the next claim, so

@@ -61,6 +61,9 @@ function dead.obstacle(q, task)
   if task.name == tasks.UNKNOWN_NAME then return 'damaged' end
   if tasks.is_pruned(task) then return 'pruned' end
   if workflows.has_steps(q, task) then return 'has_steps' end
+  -- A started workflow cannot wait for its turn.
+  local first = task.options.ordered and tasks.is_started_workflow(task) and order.first(q, task)
+  if first and first ~= task.id then return 'key_conflict', first end
   local owner = task.options.idempotency_key and keys.find(q, task.name, task.options.idempotency_key)
   if owner and owner.id ~= task.id then return 'key_conflict', owner.id end
   if task.options.merges then

@@ -5,7 +5,7 @@
 -- letter keeps its position and *holds* the group, until it is requeued, discarded or purged.
 --
 -- The `order` option names the order, and `position` is the task's score in it, to which a requeue returns it. If a
--- later task is already at the front, that one is *pinned* there, with the score 0, until it ends.
+-- later task has already begun, that one is *pinned* at the front, with the score 0, until it ends.
 --
 --   ordered:<length>:<order>:<group>
 --                          sorted set: the ids of the group's unfinished tasks and of the dead letters that hold it
@@ -70,9 +70,14 @@ function order.is_first(q, id, name, options)
   return not first or first == id
 end
 
+-- Returns the id of the first task of a task's group, or nil.
+function order.first(q, task)
+  return first_of(key(q, task.name, task.options))
+end
+
 -- Returns the id of the first task of the group in which a task waits, or nil.
 function order.blocker(q, task)
-  local first = task.status == 'waiting' and order.applies(task.options) and first_of(key(q, task.name, task.options))
+  local first = task.status == 'waiting' and order.applies(task.options) and order.first(q, task)
   if first and first ~= task.id then return first end
 end
 
@@ -217,6 +222,21 @@ function order.release(q, id)
   if hold then leave(q, id, hold.name, { group = hold.group, order = hold.order, ordered = 'hold' }) end
 end
 
+-- Prepares the first task of a group for one that returns to `tail.position`: pins it if it has begun, and otherwise
+-- lets it wait if it is the later one.
+local function make_way(q, tail)
+  local id, score = unpack(redis.call('ZRANGE', tail.key, '0', '0', 'WITHSCORES'))
+  local first = id and tasks.find_unfinished(q, id)
+  if not first then return end
+  if first.status ~= 'queued' or first.attempt > 1 or first.defect or tasks.is_started_workflow(first) then
+    redis.call('ZADD', tail.key, 0, id)
+  elseif tonumber(score) > tonumber(tail.position) then
+    first.from = first.record.from -- A repeated settlement is still recognized.
+    backlog.withdraw(q, first)
+    order.wait(q, first)
+  end
+end
+
 -- Returns a requeued task to its position. Returns whether it may start.
 function order.rejoin(q, task)
   local tail = order.tail(q, task.name, task.options)
@@ -224,8 +244,7 @@ function order.rejoin(q, task)
     latest_calls.reopen(q, task)
   else
     tail.position = position(task)
-    local first = first_of(tail.key)
-    if first and tasks.is_unfinished(q, first) then redis.call('ZADD', tail.key, 0, first) end
+    make_way(q, tail)
   end
   end_hold(q, task.id)
   order.join(tail, task.id)

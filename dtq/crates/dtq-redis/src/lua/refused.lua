@@ -18,7 +18,7 @@ function refused.store(q, call, payload, options_text, message)
   for _, name in ipairs(DROPPED_OPTIONS) do options[name] = nil end
   local task = create.reserve(q, tostring(call.priority), call.name, payload, options)
   queue.event(q, 'queued', task.id, 1)
-  tasks.add_failure(q, task, 'permanent', message)
+  tasks.add_failure(q, task, 'refused', message)
   attempt.fail(q, task)
 end
 

@@ -10,7 +10,7 @@ use dtq_core::store::{
     ActionOutcome, ActionRequest, RequeueFrom, RequeueMode, ScheduleQuery, Store, StoreError, Target, TaskAction,
     UNREAD_SIGNAL,
 };
-use dtq_core::types::{ErrorKind, Metadata, Record, TaskId, TaskSummary};
+use dtq_core::types::{ErrorKind, Failure, Metadata, Record, TaskId, TaskSummary};
 use futures_util::future::try_join_all;
 
 use crate::workflow::requeue_check::Check;
@@ -28,10 +28,12 @@ const HAS_LATER_RUN: &str = "a later run of its schedule covers its period, whic
 const IS_SIGNAL: &str = "it is a signal that its workflow never read, and no function can run it; act on it if it \
                          still matters, then discard it";
 
+const HAS_OTHER_TASK: &str = "its key belongs to another task, which may run too; requeue it by its id, or discard it";
+
 /// Applies an action, and returns the outcome for each target.
 ///
-/// `summaries` are those that the caller has already read, and may be empty. They save reading the record of each
-/// ordinary task.
+/// `summaries` are those that a filter has selected, and are empty if the caller has named the ids. They save reading
+/// the record of each ordinary task.
 pub(super) async fn act(
     store: &dyn Store,
     request: ActionRequest,
@@ -42,10 +44,11 @@ pub(super) async fn act(
     if !is_requeue || request.targets.iter().all(|target| ordinary.contains(&target.id)) {
         return store.act(request).await;
     }
+    let is_by_id = summaries.is_empty();
     let mut decisions = Vec::with_capacity(request.targets.len());
     for targets in request.targets.chunks(CONCURRENT_READS) {
         let checks: Vec<_> =
-            targets.iter().map(|target| boxed(decide(store, &request, target.clone(), &ordinary))).collect();
+            targets.iter().map(|target| boxed(decide(store, &request, target.clone(), &ordinary, is_by_id))).collect();
         decisions.extend(try_join_all(checks).await?);
     }
 
@@ -68,7 +71,11 @@ pub(super) async fn act(
 /// Returns true if a summary proves that its task needs no check. A task with a key may be shared with a workflow.
 fn is_ordinary(task: &TaskSummary) -> bool {
     let is_run = task.metadata.get(Metadata::SCHEDULE).is_some();
-    !task.is_step && task.key().is_none() && !task.policy.workflow && !is_run && task.task != UNREAD_SIGNAL
+    !task.is_step && task.key().is_none() && !task.policy.workflow && !is_run && !is_refused(task.last_failure.as_ref())
+}
+
+fn is_refused(last_failure: Option<&Failure>) -> bool {
+    last_failure.is_some_and(|failure| failure.kind == ErrorKind::Refused)
 }
 
 enum Decision {
@@ -82,6 +89,7 @@ async fn decide(
     request: &ActionRequest,
     target: Target,
     ordinary: &HashSet<&TaskId>,
+    is_by_id: bool,
 ) -> Result<Decision, StoreError> {
     let TaskAction::Requeue { ref payload, mode, force, .. } = request.action else {
         return Ok(Decision::Send(target));
@@ -97,6 +105,9 @@ async fn decide(
     }
     if task.task == UNREAD_SIGNAL {
         return Ok(Decision::Refuse(ActionOutcome::CannotContinue(IS_SIGNAL.to_owned())));
+    }
+    if !is_by_id && is_refused(task.last_failure()) {
+        return Ok(Decision::Refuse(ActionOutcome::CannotContinue(HAS_OTHER_TASK.to_owned())));
     }
     // A saga that still has something to undo must be able to do that.
     let goes_forward = mode.goes_forward() && !has_failed_cleanup(&task);

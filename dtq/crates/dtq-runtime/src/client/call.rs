@@ -284,9 +284,9 @@ macro_rules! option_methods {
         /// Lets the call take its idempotency key from a task that has failed, expired or been cancelled, as for a
         /// second card after a decline. The arguments may differ.
         ///
-        /// The old task keeps its record, and its dead letter is discarded. This option changes nothing if the key's
-        /// task is unfinished, has succeeded, or is the dead letter of a saga with something left to undo. So the call
-        /// is still safe to repeat, but each repetition after a failure runs again.
+        /// The old task keeps its record, and its dead letter is discarded unless it has unread signals. This option
+        /// changes nothing if the key's task is unfinished, has succeeded, or is the dead letter of a saga with
+        /// something left to undo. So the call is still safe to repeat, but each repetition after a failure runs again.
         pub fn replace_failed(mut self) -> Self {
             self.options.overrides.replaces_failed = true;
             self

@@ -127,9 +127,8 @@ pub enum EnqueueError {
     },
     /// The task with this idempotency key has failed, expired or been cancelled. This call will not run.
     #[error(
-        "task {task:?}: the key {key:?} belongs to task {id}, which has ended as {status}; to run this call in \
-         its place, set `replace_failed`, or run `requeue {id}` to repeat that task; a saga with something left to \
-         undo must be requeued or discarded first"
+        "task {task:?}: the key {key:?} belongs to task {id}, which has ended as {status}; {}",
+        Self::remedy_for_failed(*owes_cleanups)
     )]
     #[non_exhaustive]
     NotSucceeded {
@@ -143,6 +142,9 @@ pub enum EnqueueError {
         status: Status,
         /// True if that task also has other arguments. Always false for a call in a transaction.
         other_arguments: bool,
+        /// True if [`replace_failed`](super::Call::replace_failed) was set, but that task is a saga with something left
+        /// to undo.
+        owes_cleanups: bool,
     },
     /// The task with this idempotency key is being cancelled. Or the call would be
     /// [skipped](dtq_core::types::UniqueMode), but the workflow with its unique key is being cancelled.
@@ -194,6 +196,15 @@ pub enum EnqueueError {
 }
 
 impl EnqueueError {
+    #[doc(hidden)]
+    pub const fn remedy_for_failed(owes_cleanups: bool) -> &'static str {
+        if owes_cleanups {
+            "that saga has something left to undo, so requeue or discard it first"
+        } else {
+            "to run this call in its place, set `replace_failed`"
+        }
+    }
+
     /// Returns true if the store may have stored some of the tasks despite this error.
     pub fn may_be_stored(&self) -> bool {
         matches!(self, Self::Store { cause, .. } if may_be_stored(cause))

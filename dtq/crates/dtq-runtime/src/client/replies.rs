@@ -15,14 +15,22 @@ pub(crate) struct Named {
     task: String,
     idempotency_key: String,
     unique_key: String,
+    replaces_failed: bool,
 }
 
 impl Named {
+    /// Returns false if the call asks for a new task in place of one that does not succeed.
+    fn is_plain_repeat(&self) -> bool {
+        !self.replaces_failed && self.unique_key.is_empty()
+    }
+
     pub(crate) fn conflict(self, id: TaskId, conflict: KeyConflict, other_arguments: bool) -> EnqueueError {
-        let Self { task, idempotency_key: key, unique_key } = self;
+        let Self { task, idempotency_key: key, unique_key, replaces_failed } = self;
         match conflict {
             KeyConflict::OtherArguments => EnqueueError::OtherArguments { task, key, id },
-            KeyConflict::Ended(status) => EnqueueError::NotSucceeded { task, key, id, status, other_arguments },
+            KeyConflict::Ended(status) => {
+                EnqueueError::NotSucceeded { task, key, id, status, other_arguments, owes_cleanups: replaces_failed }
+            }
             KeyConflict::OtherCaller => EnqueueError::OtherCaller { task, key },
             KeyConflict::BeingCancelled => {
                 EnqueueError::BeingCancelled { task, key: if key.is_empty() { unique_key } else { key }, id }
@@ -37,6 +45,7 @@ pub(crate) fn names_of(tasks: &[NewTask]) -> Vec<Named> {
         task: task.task.clone(),
         idempotency_key: task.idempotency.as_ref().map(|idempotency| idempotency.key.clone()).unwrap_or_default(),
         unique_key: task.unique.as_ref().map(|unique| unique.key.clone()).unwrap_or_default(),
+        replaces_failed: task.replaces_failed,
     };
     if tasks.iter().any(NewTask::has_keys) { tasks.iter().map(named).collect() } else { Vec::new() }
 }
@@ -59,11 +68,21 @@ pub(super) fn into_results(
     let stored: Arc<[TaskId]> = if refused { replies.iter().filter_map(stored).collect() } else { Arc::default() };
     let named = |index: usize| -> Named { names.get(index).cloned().unwrap_or_default() };
     let is_caller = |id: &TaskId| current::get().is_some_and(|ctx| ctx.task_id() == id);
+    // An earlier attempt may have made the call, and the fate of that task must not stop the rest of the function.
+    let is_own_call =
+        |id: &TaskId| current::get().is_some_and(|ctx| id.time().cast_signed() >= ctx.enqueued_at().as_millis());
     let results = replies.into_iter().enumerate().map(|(index, reply)| match reply {
         _ if reply.key_owner().is_some_and(|(id, _)| is_caller(id)) => Err(own_key(named(index).task)),
         EnqueueOutcome::New(id) => Ok(Handle::created(client.clone(), id)),
         EnqueueOutcome::Existing { id, other_arguments, in_progress } => {
             Ok(Handle::existing(client.clone(), id, other_arguments, in_progress))
+        }
+        EnqueueOutcome::Refused(Refusal::Key {
+            id,
+            conflict: conflict @ (KeyConflict::Ended(_) | KeyConflict::BeingCancelled),
+            other_arguments: false,
+        }) if is_own_call(&id) && named(index).is_plain_repeat() => {
+            Ok(Handle::existing(client.clone(), id, false, conflict == KeyConflict::BeingCancelled))
         }
         EnqueueOutcome::Refused(refusal) => Err(error(client, refusal, named(index), &stored)),
     });

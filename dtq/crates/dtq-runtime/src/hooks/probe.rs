@@ -20,6 +20,7 @@ use serde_json::{Error, Result};
 
 #[cfg(feature = "test-util")]
 use super::input::{self, Input};
+use crate::task::definition::TaskDef;
 
 /// The type of an argument or a result.
 #[derive(Debug, Clone, Copy)]
@@ -86,7 +87,7 @@ pub(crate) enum Kind {
     Enum(&'static str, &'static [&'static str]),
     UnitVariant,
     Secret(StoredType),
-    FailedTask(&'static str),
+    FailedTask(&'static TaskDef),
     /// It cannot be deserialized.
     WriteOnly,
     /// It decides by the input.
@@ -137,7 +138,7 @@ pub(crate) fn report_secret<T: DeserializeOwned>() {
 }
 
 /// Tells a probe that it has reached the `FailedTask` of this task.
-pub(crate) fn report_failed_task(task: &'static str) {
+pub(crate) fn report_failed_task(task: &'static TaskDef) {
     report(Kind::FailedTask(task), "");
 }
 

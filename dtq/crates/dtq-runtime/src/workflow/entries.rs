@@ -85,9 +85,9 @@ pub(super) struct Progress {
     /// The signals that a [`HistoryEntry::DropSignals`] has removed. Even an empty list marks that request as done.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) dropped_signals: Option<Vec<Position>>,
-    /// See [`Journal::kept_signals`](super::journal::Journal::kept_signals).
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) kept_signals: Option<Position>,
+    /// The unread signals that have become dead letters.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) kept_signals: Vec<Position>,
     /// See [`Journal::has_concluded`](super::journal::Journal::has_concluded).
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) concludes: bool,
@@ -128,7 +128,7 @@ impl Progress {
             && inline.is_empty()
             && unreadable.is_empty()
             && dropped_signals.is_none()
-            && kept_signals.is_none()
+            && kept_signals.is_empty()
             && !concludes
             && ending.is_none()
             && losers.is_empty()

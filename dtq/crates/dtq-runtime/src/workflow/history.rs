@@ -410,7 +410,8 @@ impl<'a> Events<'a> {
     }
 
     fn add_unread_signals(&self, events: &mut Vec<HistoryEvent>) {
-        for (position, signal) in self.journal.unread_signals() {
+        let kept = self.journal.kept_signals.iter().map(|(&position, signal)| (position, signal));
+        for (position, signal) in kept.chain(self.journal.unread_signals()) {
             let is_unreadable = self.journal.unreadable.contains(&position);
             events.push(HistoryEvent {
                 state: if is_unreadable { HistoryEventState::Skipped } else { HistoryEventState::Unread },

@@ -83,8 +83,8 @@ pub(super) struct Journal {
     /// The requests to drop signals that no worker has carried out yet: those with a name, or else the unreadable ones.
     /// Each applies only to the signals before it.
     pub(super) drop_requests: BTreeMap<Position, Option<String>>,
-    /// The unread signals up to this position are kept as dead letters.
-    pub(super) kept_signals: Option<Position>,
+    /// The unread signals that have become dead letters. They are only shown.
+    pub(super) kept_signals: BTreeMap<Position, ReceivedSignal>,
     /// The latest names for which the function has waited, oldest first.
     pub(super) awaited_signals: VecDeque<String>,
     /// Since when the worker has been serving the queue without an outage or a pause. `None` in a test.
@@ -362,7 +362,7 @@ impl Journal {
         }
         inline.into_iter().for_each(|entry| self.apply_inline(entry));
         self.unreadable.extend(unreadable);
-        self.kept_signals = kept_signals.or(self.kept_signals);
+        self.keep_signals(&kept_signals);
         if let Some(dropped) = dropped_signals {
             self.drop_requests.clear();
             self.signals.retain(|position, _| !dropped.contains(position));
@@ -586,6 +586,11 @@ impl Journal {
             .iter()
             .map(|(&position, signal)| (position, signal))
             .filter(move |(position, _)| !received.contains(position))
+    }
+
+    /// Notes that these signals have become dead letters.
+    pub(super) fn keep_signals(&mut self, positions: &[Position]) {
+        self.kept_signals.extend(positions.iter().filter_map(|position| self.signals.remove_entry(position)));
     }
 
     /// Returns the unread signals that a worker could not decode or decrypt.

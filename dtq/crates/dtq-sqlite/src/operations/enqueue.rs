@@ -101,9 +101,10 @@ fn needs_requeue(txn: &QueueTxn<'_>, head: &Head) -> JobResult<bool> {
     Ok(owes_cleanups && head.status == Status::DeadLettered && !head.discarded)
 }
 
-/// Discards the dead letter of a task whose idempotency key the task `heir` has taken.
+/// Discards the dead letter of a task whose idempotency key the task `heir` has taken, unless it has unread signals.
 fn retire(txn: &mut QueueTxn<'_>, old: &Head, heir: i64) -> JobResult<()> {
-    if old.status != Status::DeadLettered || old.discarded {
+    let has_signals = txn.conn.exists("SELECT 1 FROM workflows WHERE task = ?1 AND signals > handled", [old.seq])?;
+    if old.status != Status::DeadLettered || old.discarded || has_signals {
         return Ok(());
     }
     if old.flags.holds_group() {
@@ -157,7 +158,7 @@ pub(super) fn keep_as_dead_letter(txn: &mut QueueTxn<'_>, call: &NewTask, messag
     let (idempotency, unique, ordered, on_failure, delay) = Default::default();
     let id = insert(txn, &build!(NewTask { policy, idempotency, unique, ordered, on_failure, delay, ..call.clone() }))?;
     let Some(head) = txn.find_task(&id)? else { return Ok(()) };
-    let failure = Some(Failure::new(ErrorKind::Permanent, message));
+    let failure = Some(Failure::new(ErrorKind::Refused, message));
     txn.finish(&head, &TaskEnd::by_store(&head, Status::DeadLettered, failure)).map(drop)
 }
 

@@ -1,7 +1,7 @@
 //! Ordered groups. Only the first unfinished task of such a group is ready, running or delayed. The others are
 //! `waiting`, so no retry, release or reclaim can change the order.
 //!
-//! A requeued task returns to its *place*. If a later task is already at the front, that one is *pinned* there until it
+//! A requeued task returns to its *place*. If a later task has already begun, that one is *pinned* at the front until it
 //! ends.
 //!
 //! The tasks with a unique key that merges calls form such a group, too.
@@ -75,12 +75,18 @@ impl QueueTxn<'_> {
     /// Returns a requeued task to its place in its group. Returns true if it must wait for another one.
     pub(super) fn rejoin_order(&mut self, seq: i64) -> JobResult<bool> {
         let Some(group) = self.group_of(seq)? else { return Ok(false) };
-        if let Some(first) = self.first_in_order(&group)?.filter(|first| !first.status.is_terminal()) {
-            self.conn.execute("UPDATE group_order SET position = 0 WHERE task = ?1", [first.seq])?;
-        }
+        let first = self.first_in_order(&group)?.filter(|first| !first.status.is_terminal());
         let sql = "UPDATE group_order SET position = coalesce(position, place, ?2), held_until = NULL WHERE task = ?1";
         self.conn.execute(sql, [seq, self.queue.next_sequence()])?;
         self.reopen_latest_call(seq)?;
+        if let Some(first) = first {
+            let has_begun = first.status != Status::Queued || first.attempt > 1 || first.flags.is_started_workflow();
+            if has_begun || group.is_key {
+                self.conn.execute("UPDATE group_order SET position = 0 WHERE task = ?1", [first.seq])?;
+            } else if !self.is_first(first.seq)? {
+                self.delay(&first, Status::Waiting, Timestamp::NEVER, None, first.settled)?;
+            }
+        }
         Ok(!self.is_first(seq)?)
     }
 

@@ -157,8 +157,15 @@ impl QueueTxn<'_> {
         self.conn.execute(sql, params![head.seq, Kind::Unique as i64, last_released_code])
     }
 
-    /// Returns another task that owns this task's idempotency key or, failing that, its unique key.
+    /// Returns another task that owns this task's idempotency key or, failing that, its unique key. A started workflow
+    /// cannot wait for its turn, so it also conflicts with the first task of its ordered group.
     pub(super) fn key_conflict(&self, head: &Head) -> JobResult<Option<LocalId>> {
+        if head.flags.is_started_workflow()
+            && let Some(group) = self.group_of(head.seq)?.filter(|group| !group.is_key)
+            && let Some(first) = self.first_in_order(&group)?.filter(|first| first.seq != head.seq)
+        {
+            return Ok(Some(first.id()));
+        }
         if !head.keyed {
             return Ok(None);
         }

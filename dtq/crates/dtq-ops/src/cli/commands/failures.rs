@@ -65,7 +65,7 @@ fn print(session: &mut Session, error: &CommonError, now: Timestamp) -> CliResul
     for (label, command, tasks, applies) in [
         ("To retry now", "run-now", &error.retries, error.retries.count > 0),
         ("To requeue", "requeue", &error.dead_letters, error.can_requeue),
-        ("To discard", "dlq discard", &error.dead_letters, error.is_undone()),
+        ("To discard", "dlq discard", &error.dead_letters, error.ends_with_discard()),
     ] {
         if applies {
             rows.push((label, format!("{program} {}", tasks.command(command))));

@@ -152,6 +152,11 @@ impl CommonError {
         self.dead_letters.count > 0 && self.kind == ErrorKind::Undone
     }
 
+    /// Returns true if no requeue of all its dead letters is possible or needed.
+    pub(crate) fn ends_with_discard(&self) -> bool {
+        self.is_undone() || self.dead_letters.count > 0 && self.kind == ErrorKind::Refused
+    }
+
     /// Returns true if the error is more than a healthy service has. A workflow may expect an error, such as a declined
     /// card, but not one that a deployment has caused, that keeps its steps waiting, or that every step has.
     pub(in crate::diagnostics) fn is_incident(&self) -> bool {

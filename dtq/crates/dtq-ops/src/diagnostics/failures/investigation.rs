@@ -169,7 +169,7 @@ impl Investigation<'_> {
             retries: select(Status::Retrying),
             dead_letters: select(Status::DeadLettered),
             requeue_refusal: None,
-            can_requeue: tasks.iter().any(|task| task.status == Status::DeadLettered),
+            can_requeue: *kind != ErrorKind::Refused && tasks.iter().any(|task| task.status == Status::DeadLettered),
             has_workflows: tasks.iter().any(|task| task.policy.workflow),
             unfinished_saga: None,
             names,

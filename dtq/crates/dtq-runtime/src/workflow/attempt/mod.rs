@@ -365,10 +365,9 @@ impl Attempt<'_> {
     /// Ends a workflow whose progress is stored.
     async fn end(&self, execution: &mut Execution, outcome: AttemptOutcome) -> Result<AttemptOutcome, Abort> {
         let outcome = fail_after_timeout(&execution.journal, outcome);
-        // A dead letter keeps its signals for the requeue.
-        if outcome.failure().is_none() || !self.ctx.policy().dead_letter {
+        // A dead letter that can resume keeps its signals for the requeue.
+        if outcome.failure().is_none_or(|failure| failure.kind.ends_saga()) || !self.ctx.policy().dead_letter {
             self.keep_unread_signals(execution).await?;
-            self.report_unread_signals(&execution.journal);
         }
         if !execution.journal.tasks.values().any(CommandTasks::is_in_store) {
             self.inline.host.leave_no_steps();

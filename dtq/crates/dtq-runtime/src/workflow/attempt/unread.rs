@@ -27,26 +27,26 @@ struct UnreadSignal<'a> {
 }
 
 impl Attempt<'_> {
-    /// Stores a dead letter for each unread signal of a workflow that accepts no more. Each write notes how far it has
-    /// got, so a crash repeats none.
+    /// Turns each unread signal of a workflow that accepts no more into a dead letter. The same write notes that, so
+    /// neither a crash nor a requeue repeats it.
     pub(super) async fn keep_unread_signals(&self, execution: &mut Execution) -> Result<(), Abort> {
+        self.report_unread_signals(&execution.journal);
         loop {
             let journal = &mut execution.journal;
-            let (mut tasks, mut bytes, mut last) = (Vec::new(), 0, None);
-            let left = journal.unread_signals().filter(|&(position, _)| Some(position) > journal.kept_signals);
-            for (position, signal) in left.take(BATCH) {
+            let (mut tasks, mut bytes, mut kept) = (Vec::new(), 0, Vec::new());
+            for (position, signal) in journal.unread_signals().take(BATCH) {
                 tasks.push(self.dead_letter(signal, journal));
-                last = Some(position);
+                kept.push(position);
                 bytes += signal.value.get().len();
                 if bytes >= BATCH_BYTES {
                     break;
                 }
             }
-            if last.is_none() {
+            if kept.is_empty() {
                 return Ok(());
             }
-            journal.kept_signals = last;
-            let progress = Progress { kept_signals: last, ..Progress::default() };
+            journal.keep_signals(&kept);
+            let progress = Progress { kept_signals: kept, ..Progress::default() };
             self.advance(self.progress_request(execution, progress, tasks)?).await?;
         }
     }
@@ -71,7 +71,7 @@ impl Attempt<'_> {
         })
     }
 
-    pub(super) fn report_unread_signals(&self, journal: &Journal) {
+    fn report_unread_signals(&self, journal: &Journal) {
         let names = sorted_distinct(journal.unread_signals().map(|(_, signal)| signal.name.as_str()));
         if !names.is_empty() {
             let names = names.join(", ");

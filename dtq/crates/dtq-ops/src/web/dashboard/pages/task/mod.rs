@@ -12,7 +12,7 @@ use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
 use dtq_core::build;
 use dtq_core::internal::sorted_distinct;
-use dtq_core::store::{ActionOutcome, StoreError};
+use dtq_core::store::{ActionOutcome, StoreError, UNREAD_SIGNAL};
 use dtq_core::types::stored_secrets::redact;
 use dtq_core::types::{ErrorKind, Metadata, Record, Status, Timestamp};
 use dtq_runtime::admin::TaskFilter;
@@ -282,6 +282,9 @@ fn buttons_for_unsuccessful(visit: &Visit, task: &Record, history: &WorkflowHist
     let ended_with =
         |kind| task.status == Status::DeadLettered && task.last_failure().is_some_and(|failure| failure.kind == kind);
     let (has_cleanup_error, is_undone) = (ended_with(ErrorKind::Cleanup), ended_with(ErrorKind::Undone));
+    if task.task == UNREAD_SIGNAL {
+        return html! { @if is_dead_letter { (form().button("discard", "Discard")) } };
+    }
     if let Some(parent) = &task.parent
         && !has_cleanup_error
     {
