@@ -179,7 +179,8 @@ END $$;
 -- Discards the dead letter of a task whose idempotency key the task `_heir` has taken, unless it has unread signals.
 CREATE FUNCTION retire(_old tasks, _heir bigint) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    IF NOT is_dead_letter(_old) OR EXISTS (SELECT FROM workflows WHERE task = _old.id AND signals > handled_signals) THEN
+    IF NOT is_dead_letter(_old) OR EXISTS (SELECT FROM workflows WHERE task = _old.id AND signals > handled_signals)
+    THEN
         RETURN;
     END IF;
     UPDATE tasks SET order_position = _old.order_position

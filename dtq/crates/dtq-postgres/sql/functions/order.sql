@@ -4,8 +4,8 @@
 -- `tasks.ordering` is `release` or `hold` in an ordered group: with `hold`, no task starts after a dead letter. It is
 -- `merge` for the tasks with a unique key that merges calls.
 --
--- A requeued task returns to its position. If a later task has already begun, that one is *pinned* at the front until it
--- ends.
+-- A requeued task returns to its position. If a later task has already begun, that one is *pinned* at the front until
+-- it ends.
 
 CREATE FUNCTION order_key(_ordering text, _unique_key text, _group text) RETURNS text IMMUTABLE
 RETURN CASE _ordering WHEN 'merge' THEN _unique_key ELSE _group END;

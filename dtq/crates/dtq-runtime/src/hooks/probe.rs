@@ -20,7 +20,6 @@ use serde_json::{Error, Result};
 
 #[cfg(feature = "test-util")]
 use super::input::{self, Input};
-use crate::task::definition::TaskDef;
 
 /// The type of an argument or a result.
 #[derive(Debug, Clone, Copy)]
@@ -87,7 +86,7 @@ pub(crate) enum Kind {
     Enum(&'static str, &'static [&'static str]),
     UnitVariant,
     Secret(StoredType),
-    FailedTask(&'static TaskDef),
+    FailedTask(&'static str, fn() -> bool),
     /// It cannot be deserialized.
     WriteOnly,
     /// It decides by the input.
@@ -138,8 +137,8 @@ pub(crate) fn report_secret<T: DeserializeOwned>() {
 }
 
 /// Tells a probe that it has reached the `FailedTask` of this task.
-pub(crate) fn report_failed_task(task: &'static TaskDef) {
-    report(Kind::FailedTask(task), "");
+pub(crate) fn report_failed_task(task: &'static str, has_secrets: fn() -> bool) {
+    report(Kind::FailedTask(task, has_secrets), "");
 }
 
 /// Records the first kind at the end of the path.

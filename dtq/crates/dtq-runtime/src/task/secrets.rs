@@ -64,7 +64,7 @@ impl Search {
         }
         let inner = match answer.kind {
             Some(Kind::Secret(_)) => return true,
-            Some(Kind::FailedTask(task)) => return task.secret_arguments().next().is_some(),
+            Some(Kind::FailedTask(_, has_secrets)) => return has_secrets(),
             Some(Kind::Option) => vec![Segment::Content],
             Some(Kind::Sequence) => vec![Segment::ItemAfter(Vec::new())],
             Some(Kind::Tuple(length)) => self.items(length),

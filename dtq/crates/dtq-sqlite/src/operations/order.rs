@@ -1,8 +1,8 @@
 //! Ordered groups. Only the first unfinished task of such a group is ready, running or delayed. The others are
 //! `waiting`, so no retry, release or reclaim can change the order.
 //!
-//! A requeued task returns to its *place*. If a later task has already begun, that one is *pinned* at the front until it
-//! ends.
+//! A requeued task returns to its *place*. If a later task has already begun, that one is *pinned* at the front until
+//! it ends.
 //!
 //! The tasks with a unique key that merges calls form such a group, too.
 //!

@@ -221,7 +221,9 @@ pub(super) fn error_buttons(visit: &Visit, error: &CommonError) -> Html {
         @if error.state == ErrorState::Paused { (resume_tasks_with(visit, queue, error)) }
         @if error.retries.count > 0 { (button(Action::RunNow, &error.retries, "Retry", " now")) }
         @if error.can_requeue { (button(Action::Requeue, &error.dead_letters, "Requeue", "")) }
-        @if error.can_requeue || error.ends_with_discard() { (button(Action::Discard, &error.dead_letters, "Discard", "")) }
+        @if error.can_requeue || error.ends_with_discard() {
+            (button(Action::Discard, &error.dead_letters, "Discard", ""))
+        }
     }
 }
 
