@@ -139,13 +139,22 @@ fn on_sqlite_only_a_deliberate_upgrade_shuts_out_a_running_program() {
     for commit in recorded_commits() {
         let site = Site::recorded(Kind::Sqlite, &commit);
         let old_program = Connection::open(site.path("dtq.db")).unwrap();
-        let change_a_status = || old_program.execute("UPDATE queue_states SET retained = retained", ());
-        change_a_status().unwrap();
+        let format = || old_program.query_row("PRAGMA user_version", (), |row| row.get::<_, u32>(0)).unwrap();
+        let own_format = format();
+        // From format 17 on, a program compares the format in each transaction. A trigger stops the earlier ones.
+        let is_shut_out = || {
+            if own_format >= 17 {
+                return format() != own_format;
+            }
+            let change_of_status = old_program.execute("UPDATE queue_states SET retained = retained", ());
+            change_of_status.inspect_err(|error| assert!(error.to_string().contains("upgrade this program"))).is_err()
+        };
+        assert!(!is_shut_out());
         assert_refused(&site, site.command(&todays_program(), None).arg("status"), "`store migrate`");
-        change_a_status().unwrap();
+        assert!(!is_shut_out());
 
         migrate(&site);
-        assert!(change_a_status().unwrap_err().to_string().contains("upgrade this program"));
+        assert!(is_shut_out());
     }
     // Nothing else has this one open.
     let site = Site::recorded(Kind::Sqlite, OLDEST);
