@@ -15,7 +15,11 @@ fn follow(folder: &Path, (heading, block): (&str, usize), variable: &str, server
 
 const BACKUP: (&str, usize) = ("Backups", 0);
 const RESTORE: (&str, usize) = ("Backups", 1);
-const READ_ONLY: (&str, usize) = ("Backups", 2);
+
+/// Returns the commands that move a database.
+fn move_script(old: &str, new: &PostgresServer) -> String {
+    format!("DATABASE_URL={old}; NEW_URL={}; {}", new.url(), shell_blocks("postgres.md", "Backups")[2])
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dump_of_a_busy_database_is_restored() {
@@ -34,10 +38,13 @@ async fn a_move_loses_no_task_of_a_running_producer() {
     let dir = temp_dir();
     let [old, new] = [(); 2].map(|()| PostgresServer::start().unwrap());
     let url = old.url();
+    // A user who cannot stop the writes gets no copy.
+    SqlSession::open(&url).run("CREATE ROLE reader LOGIN IN ROLE pg_read_all_data");
+    let as_reader = move_script(&url.replacen("app@", "reader@", 1), &new);
+    run_script(dir.path(), &format!("if {as_reader}\nthen exit 1; fi; test ! -e move.dump"));
+
     let accepted = accepted_around(&url, || {
-        follow(dir.path(), READ_ONLY, "DATABASE_URL", &old);
-        follow(dir.path(), BACKUP, "DATABASE_URL", &old);
-        follow(dir.path(), RESTORE, "NEW_URL", &new);
+        run_script(dir.path(), &move_script(&url, &new));
     });
     assert_all_run(&new.url(), &accepted.await).await;
 }
