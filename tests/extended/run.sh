@@ -252,8 +252,7 @@ servers() {
     # The `redis_only` modules count function calls, and sharded channels and the tests' sentinels need Redis 7.
     on_server "$oldest" conformance,workflows "${only_redis[@]}" --skip=sqlite_file::
     on_server "$oldest" runtime "${CLIENT_MODULES[@]}" "${only_redis[@]}" --skip=::redis_only::
-    on_server "$oldest" standard "${commands[@]}" --skip=::sharded_ --skip=a_failover_to_a_replica --skip=a_planned_failover \
-        --skip=channel_retry_that_waits_at_a_shutdown
+    on_server "$oldest" standard "${commands[@]}" --skip=::sharded_ --skip=a_failover_to_a_replica --skip=a_planned_failover
     on_server "$valkey" "$BASIC" ::redis_only::
     on_server "$valkey" standard "${commands[@]}"
     on_server "$newest" conformance,workflows "${only_redis[@]}" --skip=sqlite_file::

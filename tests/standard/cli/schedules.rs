@@ -16,12 +16,15 @@ async fn schedules_are_added_listed_and_changed(w: &World) {
     let fixture = ProgramFixture::new(w);
     let ended = fixture.dtq(&["schedule", "list"]);
     assert_eq!((ended.code, ended.out.as_str(), ended.err.as_str()), (Some(0), "", "no schedules\n"));
-    let ended = adds(&fixture, &["--cron", "30 2 * * *", "--tz", "Europe/Berlin", "--overlap", "skip"]);
+    let ended = adds(&fixture, &["--cron", "30 2 * * *", "--tz", "Asia/Tokyo", "--overlap", "skip"]);
     assert_eq!(ended.code, Some(0), "{ended:?}");
-    assert!(ended.out.starts_with("high:nightly: 30 2 * * * (Europe/Berlin); next run at 2"), "{ended:?}");
+    assert!(ended.out.starts_with("high:nightly: 30 2 * * * (Asia/Tokyo); next run at 2"), "{ended:?}");
     let shown = tidy(&fixture.stdout(&["schedule", "list"]));
     assert!(
-        shown.starts_with("schedule task next last tasks skipped origin runs\nhigh:nightly quick AT 02:30 +0"),
+        shown.starts_with(
+            "schedule task next last tasks skipped origin runs\n\
+             high:nightly quick AT 02:30 +09:00 (in SPAN) 0 0 client "
+        ),
         "{shown}"
     );
     same_in_a_users_program(&fixture, &["schedule", "list"]);
@@ -29,7 +32,7 @@ async fn schedules_are_added_listed_and_changed(w: &World) {
     for (name, value) in [
         ("id", Value::from("high:nightly")),
         ("cron", "30 2 * * *".into()),
-        ("tz", "Europe/Berlin".into()),
+        ("tz", "Asia/Tokyo".into()),
         ("every_ms", Value::Null),
         ("missed", "once".into()),
         ("overlap", "skip".into()),
@@ -43,7 +46,7 @@ async fn schedules_are_added_listed_and_changed(w: &World) {
         fixture.dtq(&[&["schedule", "change"], &ADD[2..], &options[..]].concat());
     }
     let spec = w.client().schedules().list().await.unwrap().remove(0);
-    assert_eq!(spec.description, "0 4 * * * (Europe/Berlin)");
+    assert_eq!(spec.description, "0 4 * * * (Asia/Tokyo)");
     let spec = spec.schedule.spec;
     assert_eq!((spec.priority.level(), spec.group.as_deref(), spec.overlap.as_str()), (8, Some("acme"), "skip"));
 

@@ -93,17 +93,24 @@ async fn channel_messages_that_a_shutdown_leaves_unfinished_become_dead_letters(
     assert_eq!(dead.iter().filter(|letter| letter.contains("its worker has stopped")).count(), 4, "{dead:?}");
 }
 
+async fn retry_that_waits_at_a_shutdown_becomes_a_dead_letter(form: SubscriptionForm, command: &str) {
+    let fixture = SubscriberFixture::new();
+    let late = Backoff::Fixed(Duration::from_hours(1));
+    let worker = fixture.worker(with(reading(form, KEY), |def| def.backoff = late)).await;
+    publish(&fixture.server, command, KEY, "error");
+    fixture.counts(&worker, |stats| stats.retried, 1).await;
+    assert!(worker.stop().await.drained);
+    assert!(fixture.list("{orders}:dead").concat().contains("its worker has stopped"));
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn channel_retry_that_waits_at_a_shutdown_becomes_a_dead_letter() {
-    for (form, command) in [(SubscriptionForm::Channel, "PUBLISH"), (SubscriptionForm::Sharded, "SPUBLISH")] {
-        let fixture = SubscriberFixture::new();
-        let late = Backoff::Fixed(Duration::from_hours(1));
-        let worker = fixture.worker(with(reading(form, KEY), |def| def.backoff = late)).await;
-        publish(&fixture.server, command, KEY, "error");
-        fixture.counts(&worker, |stats| stats.retried, 1).await;
-        assert!(worker.stop().await.drained);
-        assert!(fixture.list("{orders}:dead").concat().contains("its worker has stopped"));
-    }
+    retry_that_waits_at_a_shutdown_becomes_a_dead_letter(SubscriptionForm::Channel, "PUBLISH").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sharded_retry_that_waits_at_a_shutdown_becomes_a_dead_letter() {
+    retry_that_waits_at_a_shutdown_becomes_a_dead_letter(SubscriptionForm::Sharded, "SPUBLISH").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -71,12 +71,22 @@ async fn a_queue_is_paused_and_limited(w: &World) {
     api.refuses(patch, json!({ "tasks": { "x": { "rate": 5 } } }), "/tasks/x/rate", "100/m").await;
 }
 
+#[dtq::task(idempotency_key = "{number}")]
+async fn keyed_for_a_schedule(number: u8) {
+    let _ = number;
+}
+
 async fn a_schedule_is_added_changed_run_and_removed(w: &World) {
     let api = Api::new(w).await;
     let add = "POST /schedules";
     let nightly = |cron| json!({ "name": "a.b:c", "task": "x", "cron": cron, "overlap": "skip" });
     api.refuses(add, nightly("61 2 * * *"), "/cron", "61").await;
     api.refuses(add, json!({ "name": "a", "task": "x", "cron": "0 2 * * *", "tz": "Mars/Base" }), "/tz", "zone").await;
+    let keyed = json!({ "name": "a", "task": "keyed_for_a_schedule", "payload": { "number": 1 }, "every": "1h" });
+    api.refuses(add, keyed, "/task", "`idempotency_key`").await;
+    let unique = json!({ "name": "a", "task": "web_order", "payload": { "shop": "3", "order": 17 }, "every": "1h" });
+    let added = api.expect(200, add, unique).await;
+    api.client.schedules().remove(&added["id"].as_str().unwrap().parse().unwrap()).await.unwrap();
     let moved =
         json!({ "name": "a", "task": "web_number", "payload": { "number": 7 }, "queue": "high", "every": "1h" });
     api.refuses(add, moved, "/queue", "a second schedule").await;

@@ -179,6 +179,17 @@ impl<'w> Scene<'w> {
         text.replace("{queue}", "default").replace("{schedule}", "default:hourly").replace("{name}", "approved")
     }
 
+    /// Gives the request of a backfill the confirmation of its periods.
+    async fn confirmed(&self, route: &str, request: &Value) -> Value {
+        let mut request = request.clone();
+        if let Some(path) = route.strip_prefix("POST ").filter(|path| path.ends_with("/backfill")) {
+            let (_, text) =
+                self.send("POST", &self.fill_in(&format!("/api/v1{path}")), request.to_string().into()).await;
+            request["confirmation"] = text.parse::<Value>().unwrap()["confirmation"].take();
+        }
+        request
+    }
+
     /// Returns the status and the body of the response.
     async fn send(&self, method: &str, path: &str, body: Vec<u8>) -> (u16, String) {
         let request = Request::builder().method(method).uri(path).header("content-type", "application/json");
@@ -210,7 +221,7 @@ impl<'w> Scene<'w> {
         let (requests, forms) = (valid_requests(&now.to_string()), valid_forms(&now.as_millis().to_string()));
         let index = mutator.0.usize(..requests.len() + forms.len());
         let (route, prefix, body) = if let Some((route, valid)) = requests.get(index) {
-            (*route, "/api/v1", mutator.json(valid))
+            (*route, "/api/v1", mutator.json(&self.confirmed(route, valid).await))
         } else {
             let (route, valid) = &forms[index - requests.len()];
             (*route, "", mutator.form(&self.fill_in(&valid.to_string()).parse().unwrap()))
@@ -325,11 +336,11 @@ async fn each_route_with_a_body_has_a_valid_request() {
     let mut scene = Scene::new(&w).await;
     let mut routes = BTreeSet::new();
     for (route, body) in valid_requests(&w.now().to_string()) {
+        let body = scene.confirmed(route, &body).await;
         let (method, path) = route.split_once(' ').unwrap();
         let (status, text) =
             scene.send(method, &scene.fill_in(&format!("/api/v1{path}")), body.to_string().into()).await;
-        // A backfill first shows its periods.
-        assert!(status < 300 || status == 428, "{route}: {text}");
+        assert!(status < 300, "{route}: {text}");
         scene.replace_targets().await;
         let ids = ["{workflow}", "{delayed}", "{dead}", "{schedule}"];
         routes.insert(ids.into_iter().fold(route.to_owned(), |route, name| route.replace(name, "{id}")));
