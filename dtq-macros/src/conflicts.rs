@@ -287,10 +287,9 @@ fn check_schedule(params: &[Param], settings: &[Entry], errors: &mut Errors) {
     };
     let period = params::period(params);
     let keeps_every_run = period.is_some() || set_to("missed", "all").is_some();
-    if period.is_some()
-        && let Some(missed) = set_to("missed", "skip").or(set_to("missed", "once"))
-    {
-        errors.at(&missed.key, "a function that takes a `Period` gets every one: remove this option, or the parameter");
+    let dropping = [set_to("missed", "skip"), set_to("missed", "once"), find(settings, "ttl")];
+    for entry in dropping.into_iter().flatten().filter(|_| period.is_some()) {
+        errors.at(&entry.key, "a function that takes a `Period` gets every one: remove this option, or the parameter");
     }
     if params::is_workflow(params)
         && !keeps_every_run

@@ -14,7 +14,7 @@ async fn overlap_alone() {}
 #[dtq::task(every = "1m", overlap = "allow")]
 async fn workflows_pile_up(_flow: &dtq::Flow) {}
 
-#[dtq::task(every = "1h", missed = "skip", unique(until = "finished"))]
+#[dtq::task(every = "1h", missed = "skip", unique(until = "finished"), ttl = "1h")]
 async fn drops_periods(_period: dtq::Period) {}
 
 fn main() {}

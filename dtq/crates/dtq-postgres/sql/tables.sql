@@ -492,7 +492,7 @@ CREATE TABLE IF NOT EXISTS schedules (
     spec           text NOT NULL,  -- see schedule_text.rs in dtq-core
     payload        bytea NOT NULL,
     progress       text COLLATE "C",  -- which periods have a task, see schedule/periods.rs in dtq-core
-    changed_at     timestamptz,  -- when it was created or changed; NULL if that was before format 3
+    edits          text,  -- the times that it was given since then, see `Schedule::edits`
     recent_tasks   text,  -- the ids of its latest tasks, separated by spaces
     PRIMARY KEY (queue, name)
 );

@@ -196,7 +196,7 @@ FROM group_overrides;
 
 -- name: schedules
 SELECT queue, name, spec, payload, revision, paused, since,
-       planned_at, next_at, check_at, last_at, last_task, enqueued, skipped, progress, changed_at, recent_tasks,
+       planned_at, next_at, check_at, last_at, last_task, enqueued, skipped, progress, edits, recent_tasks,
        iif(in_code, declared_until, NULL) AS declared_until, undeclared_at IS NOT NULL AS is_suspended
 FROM schedules;
 

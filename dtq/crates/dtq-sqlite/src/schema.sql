@@ -431,7 +431,7 @@ CREATE TABLE schedules (
     enqueued       INTEGER NOT NULL,
     skipped        INTEGER NOT NULL,
     progress       TEXT,             -- which periods have a task: schedule/periods.rs in dtq-core
-    changed_at     INTEGER,          -- when it was created or changed; NULL if that was before format 18
+    edits          TEXT,             -- the times that it was given since then: `Schedule::edits`
     recent_tasks   TEXT              -- the ids of its latest tasks, separated by spaces
 ) STRICT;
 CREATE UNIQUE INDEX schedules_by_name ON schedules (queue, name);

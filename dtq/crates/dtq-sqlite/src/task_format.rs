@@ -497,7 +497,7 @@ impl Head {
         self.gives_way() && !self.flags.is_ordered() && !self.was_requeued()
     }
 
-    /// Returns true if it leaves its ordered group while it waits for a retry.
+    /// Returns true if it leaves its ordered group while it snoozes or waits for a retry.
     pub(crate) fn steps_aside(&self) -> bool {
         self.gives_way() && self.flags.is_ordered()
     }

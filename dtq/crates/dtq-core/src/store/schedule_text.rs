@@ -73,6 +73,12 @@ pub fn write(spec: &ScheduleSpec) -> String {
     serde_json::to_string(&text).unwrap_or_default()
 }
 
+/// Returns the times of a schedule as a line of [`Schedule::edits`](crate::types::Schedule::edits) has them.
+pub fn timing(spec: &ScheduleSpec) -> String {
+    // Cannot fail: it contains only strings and numbers.
+    serde_json::to_string(&spec.timing).unwrap_or_default()
+}
+
 /// Parses the stored form. Returns `None` if this version does not support it.
 pub fn read(id: ScheduleId, text: &str, payload: Bytes) -> Option<ScheduleSpec> {
     let text: Text = serde_json::from_str(text).ok()?;

@@ -148,7 +148,7 @@ pub struct ScheduleRun {
     pub missed: u32,
     /// One task for each run. They have no delay, and only a single one can have a unique key.
     pub tasks: Vec<NewTask>,
-    /// The new [`Schedule::progress`]; `None` leaves it as it is.
+    /// The new [`Schedule::progress`], which empties [`Schedule::edits`]; `None` leaves both as they are.
     pub progress: Option<String>,
     /// True for past periods. They do not change [`Schedule::last_task_id`].
     pub is_backfill: bool,

@@ -22,9 +22,9 @@ use super::timestamp::Timestamp;
 ///
 /// # Overlaps and failures
 /// Unless the schedule allows overlaps, its runs wait for each other in the ordered group `schedule:NAME`. A run that
-/// waits for a retry lets the later ones go first, and so does a dead letter, except with
-/// [`MissedRunPolicy::All`](super::MissedRunPolicy::All). A workflow keeps its turn while its steps are retried. A
-/// regular run waits for at most one run of a backfill.
+/// snoozes or waits for a retry lets the later ones go first, and so does a dead letter, except with
+/// [`MissedRunPolicy::All`](super::MissedRunPolicy::All). A workflow counts as running from its start to its end. A
+/// regular run waits for at most one run of a backfill. With overlaps, a backfill has the next lower priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Period {

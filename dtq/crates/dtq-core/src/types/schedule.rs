@@ -277,7 +277,12 @@ impl ScheduleSpec {
     /// Returns the task for a past period. It never holds up the others.
     #[doc(hidden)]
     pub fn backfill(&self, period: Period) -> NewTask {
-        self.task_for(period, period.duration(), false)
+        let mut task = self.task_for(period, period.duration(), false);
+        if task.ordered.is_none() {
+            // Without an order, only this lets regular runs go first.
+            task.priority = Priority::new(task.priority.level().saturating_sub(1)).unwrap_or_default();
+        }
+        task
     }
 
     /// `is_strict`: later runs wait for the retries and the dead letter of the task.
@@ -287,6 +292,8 @@ impl ScheduleSpec {
         let (mut retention, mut max_days) = (interval, 7);
         if let Some(argument) = &self.period_argument {
             task.payload = period.insert_into(&task.payload, argument);
+            // The function or its queue may have one for other calls. It must not drop a period.
+            task.policy.ttl = None;
             (retention, max_days) = (interval.saturating_mul(10), 100);
         }
         if task.policy.retention == Policy::DEFAULT.retention && !self.own_options.is_some_and(|own| own.retention) {
@@ -349,8 +356,6 @@ buildable!(
         /// When the schedule was created, changed or resumed. The first run comes after this time, so a change while a
         /// run is due sets it to just before that run.
         pub since: Timestamp,
-        /// When the schedule was created or changed.
-        pub changed_at: Timestamp,
         /// The next run; `None` until a worker has computed it.
         pub next_run_at: Option<Timestamp>,
         /// The time of the latest run that enqueued a task.
@@ -358,6 +363,10 @@ buildable!(
         /// Which periods have a task. Only [`Periods`](crate::schedule::Periods) reads and writes it.
         #[doc(hidden)]
         pub progress: Option<String>,
+        /// The times that it was given since `progress` was last stored. Each line has the store's time in
+        /// milliseconds, a space, and a [`Timing`] as JSON. Equal times in a row have one line.
+        #[doc(hidden)]
+        pub edits: String,
         /// The id of the latest task, apart from those of backfills.
         pub last_task_id: Option<TaskId>,
         /// The ids of up to 20 of the latest tasks, the newest first.

@@ -13,7 +13,9 @@ pub(crate) struct Preview {
     pub(crate) periods: Vec<Period>,
     /// How many in the range have already had a task.
     pub(crate) have_run: usize,
-    /// True if those would run again.
+    /// The range of the whole periods, if any would run. Unlike an age, it does not move until the confirmation.
+    pub(crate) range: Option<Period>,
+    /// True if those that have had a task would run again.
     again: bool,
 }
 
@@ -27,13 +29,10 @@ impl Preview {
         let info = schedules.get(id).await?.ok_or_else(|| ScheduleError::NotFound(id.clone()))?;
         let open = schedules.clone().again(false).periods(id, from, to).await?;
         let all = schedules.clone().again(true).periods(id, from, to).await?;
-        let have_run = all.len().saturating_sub(open.len());
-        Ok(Self { info, periods: if again { all } else { open }, have_run, again })
-    }
-
-    /// Returns the range of exactly these periods. Unlike an age, it does not move until the confirmation.
-    pub(crate) fn range(&self) -> Option<Period> {
-        Some(Period::new(self.periods.first()?.start, self.periods.last()?.end))
+        let have_run = all.iter().filter(|period| open.binary_search(period).is_err()).count();
+        let range = all.first().zip(all.last()).map(|(first, last)| Period::new(first.start, last.end));
+        let periods = if again { all } else { open };
+        Ok(Self { info, range: range.filter(|_| !periods.is_empty()), periods, have_run, again })
     }
 
     pub(crate) fn headline(&self) -> String {
@@ -41,7 +40,7 @@ impl Preview {
             format!("This runs {} of {}", count(self.periods.len() as u64, "period"), self.info.schedule.spec.id);
         match number(self.have_run as u64) {
             _ if self.have_run == 0 => format!("{runs}."),
-            have_run if self.again => format!("{runs}, and {have_run} of them a second time."),
+            have_run if self.again => format!("{runs}, which includes {have_run} that already had a task."),
             have_run => format!("{runs}, and skips {have_run} that already had a task."),
         }
     }

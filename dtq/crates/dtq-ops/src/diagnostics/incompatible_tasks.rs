@@ -20,7 +20,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 
 const MOVED_SCHEDULE: &str = "in another queue, its schedule would be a new one, without its pause or its periods; \
-     keep the queue, or remove the schedule in one deployment, add it in a later one, and backfill the time between";
+     keep the queue, and let the task enqueue its work in the other one";
 
 const PAGE_SIZE: usize = 512;
 

@@ -55,6 +55,9 @@ BEGIN
         _index := _index + 1;
         IF may_end_slowly(_task, _fails => true) AND has_expired(_task) AND cardinality(_ids) > 1 THEN
             _slow := _slow || _task.id;
+        ELSIF _task.timer_at <= clock() AND steps_aside(_task) THEN
+            -- The next one that returns to its group must see its status.
+            PERFORM save(ARRAY[as_promoted(_task)]);
         ELSIF _task.timer_at <= clock() THEN
             _promoted := _promoted || as_promoted(_task);
         ELSIF _task.status = 'queued' AND (workflow_of(_task.id)).resume_at <= clock() THEN

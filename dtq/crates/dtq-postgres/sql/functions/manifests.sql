@@ -84,7 +84,7 @@ BEGIN
 
     IF _declares THEN
         _outcomes := ARRAY(
-            SELECT declare_schedule(_id, value ->> 'name', value ->> 'spec', _payloads[(value -> 'payload')::int],
+            SELECT declare_schedule(_id, value, _payloads[(value -> 'payload')::int],
                                     from_millis((_request -> 'stamp')::bigint))
             FROM jsonb_array_elements(_request -> 'schedules'));
     ELSE

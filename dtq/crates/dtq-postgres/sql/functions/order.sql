@@ -5,8 +5,8 @@
 -- `merge` for the tasks with a unique key that merges calls.
 --
 -- A requeued task returns to its position. If a later task has already begun, that one is *pinned* at the front until
--- it ends. A run of a schedule can *step aside*: it leaves its group while it waits for a retry, and then returns in
--- the same way.
+-- it ends. A run of a schedule can *step aside*: it leaves its group while it snoozes or waits for a retry, and then
+-- returns in the same way.
 
 CREATE FUNCTION order_key(_ordering text, _unique_key text, _group text) RETURNS text IMMUTABLE
 RETURN CASE _ordering WHEN 'merge' THEN _unique_key ELSE _group END;

@@ -24,8 +24,7 @@ DECLARE
         'in_code', _schedule.declared_until IS NOT NULL,
         'declared', is_declared(_schedule) AND NOT _schedule.is_suspended,
         'since', to_millis(_schedule.since), 'next', to_millis(_schedule.next_at), 'last', to_millis(_schedule.last_at),
-        'changed', to_millis(_schedule.changed_at), 'progress', _schedule.progress,
-        'recent_tasks', _schedule.recent_tasks,
+        'progress', _schedule.progress, 'edits', _schedule.edits, 'recent_tasks', _schedule.recent_tasks,
         'last_task', _schedule.last_task, 'enqueued', _schedule.enqueued, 'skipped', _schedule.skipped);
 BEGIN
     RETURN convert_to(format(E'%s\n%s\n', _state, _schedule.spec), 'UTF8') || _schedule.payload;
@@ -77,26 +76,32 @@ END $$;
 
 -- Stores a new or changed definition, and restarts the schedule. It belongs to a client until `declare_schedule` sets
 -- `declared_until`.
-CREATE FUNCTION store_schedule(_queue int, _name text, _spec text, _payload bytea) RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION store_schedule(_queue int, _new jsonb, _payload bytea) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    _name text := _new ->> 'name';
+    _timing text := (_new ->> 'timing') || E'\n';
 BEGIN
-    INSERT INTO schedules (queue, name, spec, payload, since, planned_at, changed_at)
-    VALUES (_queue, _name, _spec, _payload, clock(), clock(), clock())
+    INSERT INTO schedules (queue, name, spec, payload, since, planned_at)
+    VALUES (_queue, _name, _new ->> 'spec', _payload, clock(), clock())
     ON CONFLICT (queue, name) DO UPDATE
-    SET spec = _spec, payload = _payload, changed_at = clock(), declared_until = NULL, is_suspended = false;
+    SET spec = excluded.spec, payload = _payload, declared_until = NULL, is_suspended = false;
     PERFORM restart_schedule(_queue, _name, _keeps_due_runs => true);
+    UPDATE schedules SET edits = concat(edits, to_millis(planned_at), ' ', _timing)
+    WHERE queue = _queue AND name = _name AND right(edits, length(_timing)) IS DISTINCT FROM _timing;
 END $$;
 
 -- Stores or renews a schedule that a worker has in its code. Returns the name of a `DeclareOutcome`.
 --
 -- If live workers disagree, the one with the later `_stamp` wins (manifests.sql). A worker has no stamp in its first
 -- declaration, so NULL is the latest of all.
-CREATE FUNCTION declare_schedule(_queue int, _name text, _spec text, _payload bytea, _stamp timestamptz) RETURNS text
+CREATE FUNCTION declare_schedule(_queue int, _new jsonb, _payload bytea, _stamp timestamptz) RETURNS text
 LANGUAGE plpgsql AS $$
 DECLARE
+    _name text := _new ->> 'name';
     _old schedules := find_schedule(_queue, _name);
     _exists boolean := _old.name IS NOT NULL;
     _is_from_client boolean := _exists AND _old.declared_until IS NULL;
-    _is_unchanged boolean := _exists AND _old.spec = _spec;
+    _is_unchanged boolean := _exists AND _old.spec = _new ->> 'spec';
     _old_stamp timestamptz := CASE WHEN is_declared(_old) THEN _old.stamp END;  -- NULL if no live worker declares it
     _has_newer_worker boolean := (_old_stamp >= _stamp) IS TRUE;
 BEGIN
@@ -105,7 +110,7 @@ BEGIN
     ELSIF NOT _is_unchanged AND _has_newer_worker THEN
         RETURN 'outdated';
     ELSIF NOT _is_unchanged THEN
-        PERFORM store_schedule(_queue, _name, _spec, _payload);
+        PERFORM store_schedule(_queue, _new, _payload);
     ELSIF _old.is_suspended THEN
         -- It keeps its next run, so its runs since then count as missed, as if no worker had been running.
         UPDATE schedules
@@ -151,14 +156,14 @@ BEGIN
 
     CASE _action
         WHEN 'add' THEN
-            PERFORM store_schedule(_queue.id, _name, _spec, _payload);
             -- It may replace one that no worker declares any more, whose due runs and counts it must not inherit.
             UPDATE schedules
-            SET since = clock(), last_at = NULL, last_task = NULL, recent_tasks = NULL, progress = NULL,
-                enqueued = 0, skipped = 0
+            SET since = clock(), next_at = NULL, last_at = NULL, last_task = NULL, recent_tasks = NULL, progress = NULL,
+                edits = NULL, enqueued = 0, skipped = 0
             WHERE queue = _queue.id AND name = _name;
+            PERFORM store_schedule(_queue.id, _request -> 'schedule', _payload);
         WHEN 'change' THEN
-            PERFORM store_schedule(_queue.id, _name, _spec, _payload);
+            PERFORM store_schedule(_queue.id, _request -> 'schedule', _payload);
         WHEN 'pause' THEN
             -- A suspended schedule is still deleted at `check_at`.
             UPDATE schedules
@@ -328,6 +333,7 @@ BEGIN
     SET next_at = _schedule.next_at, check_at = _schedule.check_at, revision = _schedule.revision,
         last_at = _schedule.last_at, last_task = _schedule.last_task, recent_tasks = _schedule.recent_tasks,
         progress = coalesce(_request ->> 'progress', progress),
+        edits = CASE WHEN _request ->> 'progress' IS NULL THEN edits END,
         enqueued = enqueued + cardinality(_ids), skipped = _schedule.skipped + _run.missed
     WHERE queue = _queue.id AND name = _schedule.name;
     PERFORM note_work(_queue.id);

@@ -78,12 +78,12 @@ BEGIN
         _task := add_failure(_task, _failure);
         _task.failing_since := least(_task.failing_since, clock());
     END IF;
+    IF _outcome IN ('retry', 'snooze') AND steps_aside(_task) THEN
+        PERFORM leave_order(ARRAY[_task.id]);
+    END IF;
     IF _outcome = 'rate_limited' THEN
         RETURN as_rate_limited(_task);
     ELSIF _outcome = 'retry' THEN
-        IF steps_aside(_task) THEN
-            PERFORM leave_order(ARRAY[_task.id]);
-        END IF;
         RETURN as_delayed(_task, 'retrying', _due_at);
     END IF;
     -- A snoozed or postponed task is `delayed`, so its next run does not use an attempt.

@@ -205,10 +205,10 @@ BEGIN
         RETURN as_finished(_task, 'expired');
     ELSIF _task.status = 'retrying' THEN
         _task.attempt := least(_task.attempt + 1, max_counter());
-        IF steps_aside(_task) THEN
-            PERFORM make_way(_task), join_order(ARRAY[_task.id]);
-            RETURN CASE WHEN is_first(_task) THEN as_ready(_task) ELSE as_delayed(_task, 'waiting', 'infinity') END;
-        END IF;
+    END IF;
+    IF _task.status <> 'waiting' AND steps_aside(_task) THEN
+        PERFORM make_way(_task), join_order(ARRAY[_task.id]);
+        RETURN CASE WHEN is_first(_task) THEN as_ready(_task) ELSE as_delayed(_task, 'waiting', 'infinity') END;
     ELSIF _may_follow_another AND NOT is_first(_task) THEN
         RETURN as_delayed(_task, 'waiting', 'infinity');
     END IF;

@@ -11,7 +11,7 @@ FOR _try IN 1..12 LOOP
         ALTER TABLE receipts ADD hash bigint, ADD call bigint, ADD reply json;
         ALTER TABLE once ADD step text COLLATE "C";
         ALTER TABLE schedules RENAME covered_until TO progress;
-        ALTER TABLE schedules ADD changed_at timestamptz, ADD recent_tasks text;
+        ALTER TABLE schedules ADD edits text, ADD recent_tasks text;
         DROP INDEX IF EXISTS tasks_of_unfinished_sagas, tasks_urgent_of_format_1;
         EXIT;
     EXCEPTION WHEN lock_not_available THEN

@@ -43,7 +43,7 @@ IF _installed < 3 THEN
     END IF;
     ALTER TYPE argument ADD ATTRIBUTE is_default boolean, ADD ATTRIBUTE is_compared boolean;
     DROP FUNCTION IF EXISTS lasting_offset, dead_letter_place, conflict_of_repeat, add_receipt, add_key_options CASCADE;
-    DROP FUNCTION IF EXISTS cover_period, run_schedule;
+    DROP FUNCTION IF EXISTS cover_period, declare_schedule, run_schedule, store_schedule;
     DROP TYPE IF EXISTS schedule_run;
 
     -- The public functions get other parameters, and keep their grants.

@@ -213,15 +213,16 @@ local function recover(q, task)
 end
 
 -- Delays a task after a retry or a snooze, and returns its status.
-local function run_later(q, task, outcome, delay)
+local function run_later(q, task, outcome, delay, has_failed)
   local status = 'delayed'
   if outcome == 'retry' then
     status = 'retrying'
     queue.count(q, 'retries', 1)
     -- A workflow whose attempt was interrupted by a cancellation request handles it without a backoff.
     if task.record.interrupted then delay = 0 end
-    order.step_aside(q, task)
   end
+  -- A snooze with a failure is a postponement, which keeps its turn.
+  if outcome == 'retry' or not has_failed then order.step_aside(q, task) end
   backlog.delay(q, task, status, q.now + delay, delay)
   queue.event(q, 'retry_scheduled', task.id, task.attempt)
   return status
@@ -276,7 +277,7 @@ local function follow_up(q, task, successor, outcome, delay, has_failed)
     failing.remove(q, task)
   end
   if outcome == 'lost' then return recover(q, task) end
-  if outcome == 'retry' or outcome == 'snooze' then return run_later(q, task, outcome, delay) end
+  if outcome == 'retry' or outcome == 'snooze' then return run_later(q, task, outcome, delay, has_failed) end
   return release(q, task, outcome)
 end
 

@@ -6,7 +6,7 @@
 --
 -- The `order` option names the order, and `position` is the task's score in it, to which a requeue returns it. If a
 -- later task has already begun, that one is *pinned* at the front, with the score 0, until it ends. A run of a schedule
--- can *step aside*: it leaves its group while it waits for a retry, and then returns in the same way.
+-- can *step aside*: it leaves its group while it snoozes or waits for a retry, and then returns in the same way.
 --
 --   ordered:<length>:<order>:<group>
 --                          sorted set: the ids of the group's unfinished tasks and of the dead letters that hold it
@@ -128,8 +128,8 @@ end
 
 -- Makes a due task ready, unless it must wait for an earlier one. The caller has removed its due time.
 function order.promote(q, task)
-  if task.status == 'retrying' and steps_aside(task) and not order.rejoin(q, task) then
-    task.attempt = task.attempt + 1
+  if task.status ~= 'waiting' and steps_aside(task) and not order.rejoin(q, task) then
+    if task.status == 'retrying' then task.attempt = task.attempt + 1 end
     task.from = task.record.from -- A repeated settlement is still recognized.
     return order.wait(q, task)
   end
@@ -214,7 +214,7 @@ local function leave(q, id, name, options)
   order.continue(q, name, options)
 end
 
--- Called when a task begins to wait for a retry.
+-- Called when a task snoozes, or begins to wait for a retry.
 function order.step_aside(q, task)
   if steps_aside(task) then leave(q, task.id, task.name, task.options) end
 end

@@ -218,7 +218,7 @@ end
 local SCHEDULE = {
   revision = MILLIS, since = MILLIS, next = MILLIS, last = MILLIS, runs = MILLIS, skipped = MILLIS,
   declared_until = MILLIS, paused = FLAG, undeclared = FLAG, last_task = is_id, covered = TEXT,
-  changed = MILLIS, recent = TEXT,
+  edits = TEXT, recent = TEXT,
 }
 
 -- Returns the state of a schedule, and its definition.

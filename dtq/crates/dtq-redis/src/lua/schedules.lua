@@ -6,8 +6,8 @@
 --                 paused      whether it is paused
 --                 since       if `next` is absent, it is the first run after this time
 --                 next, last  times of the next run (absent: to be computed) and of the latest one
---                 changed     when it was created or changed; absent if that was before format 4
 --                 covered     which periods have a task, see `Schedule::progress`
+--                 edits       the times that it was given since then, see `Schedule::edits`
 --                 last_task   id of the latest task, apart from backfills
 --                 recent      full ids of the latest tasks, separated by spaces
 --                 runs, skipped
@@ -53,8 +53,8 @@ function schedules.describe(q, name, schedule)
   local state = {
     name = name, revision = schedule.revision, paused = schedule.paused, in_code = schedule.origin == 'code',
     declared = not schedule.undeclared and schedules.is_declared(q, schedule),
-    since = schedule.since, next = schedule.next, last = schedule.last, changed = schedule.changed,
-    progress = schedule.covered, recent_tasks = schedule.recent,
+    since = schedule.since, next = schedule.next, last = schedule.last,
+    progress = schedule.covered, edits = schedule.edits, recent_tasks = schedule.recent,
     last_task = queue.full_id(q, schedule.last_task),
     enqueued = schedule.runs, skipped = schedule.skipped,
   }
@@ -105,13 +105,21 @@ function schedules.remove(q, name)
   due.set_schedule(q, name, nil)
 end
 
+-- Records the times of a new definition.
+local function add_edit(q, schedule, timing)
+  local edits = schedule.edits or ''
+  if string.sub(edits, -#timing - 1, -2) ~= timing then
+    schedule.edits = edits .. q.now_text .. ' ' .. timing .. '\n'
+  end
+end
+
 -- Adds a name to the listing, and returns a new schedule, which the caller restarts and writes. Its revision is the
 -- time instead of 1, because a worker may still compute the next run of a removed schedule with the same name.
-function schedules.new(q, name, origin, definition)
+function schedules.new(q, name, origin, definition, timing)
   redis.call('ZADD', q.root .. 'schedules:names', 0, name)
-  return {
-    revision = q.now, changed = q.now, origin = origin, paused = false, runs = 0, skipped = 0, definition = definition,
-  }
+  local schedule = { revision = q.now, origin = origin, paused = false, runs = 0, skipped = 0, definition = definition }
+  add_edit(q, schedule, timing)
+  return schedule
 end
 
 -- Makes the next claim compute the first run after `since`, unless the schedule is paused. The caller writes it.
@@ -128,8 +136,8 @@ end
 
 -- Restarts a schedule whose definition changes. It continues from the time up to which all runs have been handled, so
 -- that it drops no run that is due.
-function schedules.restart_after_change(q, name, schedule)
-  schedule.changed = q.now
+function schedules.restart_after_change(q, name, schedule, timing)
+  add_edit(q, schedule, timing)
   schedules.restart(q, name, schedule, math.min(schedule.next and schedule.next - 1 or schedule.since, q.now))
 end
 

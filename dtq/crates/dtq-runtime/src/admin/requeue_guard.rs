@@ -70,12 +70,16 @@ pub(super) async fn act(
 
 /// Returns true if a summary proves that its task needs no check. A task with a key may be shared with a workflow.
 fn is_ordinary(task: &TaskSummary) -> bool {
-    let is_old_run = task.metadata.get(Metadata::SCHEDULE).is_some();
     !task.is_step
         && task.key().is_none()
         && !task.policy.workflow
-        && !is_old_run
+        && !is_of_old_run(&task.metadata)
         && !is_refused(task.last_failure.as_ref())
+}
+
+/// Only 6c1a6c4b has written the schedule into the metadata of its runs.
+fn is_of_old_run(metadata: &Metadata) -> bool {
+    metadata.get(Metadata::SCHEDULE).is_some()
 }
 
 fn is_refused(last_failure: Option<&Failure>) -> bool {
@@ -113,7 +117,7 @@ async fn decide(
     if !is_by_id && is_refused(task.last_failure()) {
         return Ok(Decision::Refuse(ActionOutcome::CannotContinue(HAS_OTHER_TASK.to_owned())));
     }
-    let is_old_run = task.metadata.get(Metadata::SCHEDULE).is_some() && task.parent.is_none();
+    let is_old_run = is_of_old_run(&task.metadata) && task.parent.is_none();
     // A saga that still has something to undo must be able to do that.
     if is_old_run && !force && task.status.is_unsuccessful() && mode.goes_forward() && !has_failed_cleanup(&task) {
         return Ok(Decision::Refuse(ActionOutcome::NeedsForce(MAY_BE_COVERED.to_owned())));

@@ -65,7 +65,7 @@ pub(super) fn keep_options_of_call(spec: &mut ScheduleSpec, earlier: &ScheduleSp
         priority: new.priority || old.priority,
         max_attempts: new.max_attempts || old.max_attempts,
         max_crashes: new.max_crashes || old.max_crashes,
-        ttl: new.ttl || old.ttl,
+        ttl: new.ttl || old.ttl && spec.period_argument.is_none(),
         retention: new.retention || old.retention,
         dead_letter: new.dead_letter || old.dead_letter,
     });

@@ -21,6 +21,12 @@ struct Current {
     awaited: Option<TaskId>,
 }
 
+impl Current {
+    fn last_period(&self) -> Option<Period> {
+        self.schedule.spec.period_argument.as_ref().and_then(|_| self.periods.last_complete())
+    }
+}
+
 /// In 6c1a6c4b, only a success has moved the progress, and runs were in no order. So the periods continue after the
 /// last such run, unless it has ended without a result or a dead letter. Returns that run while it is unfinished.
 pub(crate) async fn migrate_progress(store: &dyn Store, schedule: &mut Schedule) -> Result<Option<TaskId>, StoreError> {
@@ -49,6 +55,13 @@ impl Schedules {
         Self { again, ..self }
     }
 
+    /// Lets [`resume`](Self::resume) skip the periods that a paused schedule [owes](Self::owed). A backfill can still
+    /// run them.
+    #[must_use]
+    pub fn skip_owed(self, skip_owed: bool) -> Self {
+        Self { skip_owed, ..self }
+    }
+
     /// Makes a [backfill](Self::backfill) safe to repeat, even with [`again`](Self::again): calls with the same id
     /// and range enqueue each period once. A schedule remembers its last eight ids.
     #[must_use]
@@ -65,11 +78,13 @@ impl Schedules {
     /// had a task, [`ScheduleError::Unfinished`] or [`ScheduleError::KeyInUse`] if the task would overlap another one,
     /// [`ScheduleError::Busy`] if concurrent changes keep interfering, or [`ScheduleError::Store`] if the store fails.
     pub async fn run_now(&self, id: &ScheduleId) -> Result<Handle<serde_json::Value>, ScheduleError> {
-        let task = if let Some(period) = self.last_period(id).await? {
+        let current = self.current(id).await?;
+        let task = if let Some(period) = current.last_period() {
+            let local_end = current.periods.recurrence().local_time(period.end);
             let task = self.backfill(id, period.start, period.end).await?.pop();
-            task.ok_or_else(|| ScheduleError::HasRun { id: id.clone(), period })?
+            task.ok_or_else(|| ScheduleError::HasRun { id: id.clone(), period, local_end })?
         } else {
-            self.check_overlap(&self.current(id).await?.schedule).await?;
+            self.check_overlap(&current.schedule).await?;
             let plan = |Current { schedule, periods, now, .. }: &mut Current, run: &mut ScheduleRun| {
                 let interval = periods.recurrence().next_after(*now).unwrap_or(Timestamp::MAX).since(*now);
                 run.tasks.push(schedule.spec.run(Period::EACH, interval));
@@ -86,12 +101,13 @@ impl Schedules {
     /// Returns [`ScheduleError::NotFound`] if there is no such schedule, or [`ScheduleError::Store`] if the store
     /// fails.
     pub async fn last_period(&self, id: &ScheduleId) -> Result<Option<Period>, ScheduleError> {
-        let Current { schedule, periods, .. } = self.current(id).await?;
-        Ok(schedule.spec.period_argument.and_then(|_| periods.last_complete()))
+        Ok(self.current(id).await?.last_period())
     }
 
     /// Returns the periods that [`backfill`](Self::backfill) would run: those that have ended, lie mostly within the
     /// range, and have not had a task. Dates are days in the schedule's zone, and both count.
+    ///
+    /// They have the times that the schedule had then, and those from before it began have its current ones.
     ///
     /// # Errors
     /// Returns [`ScheduleError::NotFound`] if there is no such schedule, [`ScheduleError::NoPeriods`] if its task takes
@@ -108,12 +124,11 @@ impl Schedules {
         if schedule.spec.period_argument.is_none() {
             return Err(ScheduleError::NoPeriods(id.clone()));
         }
-        let mut all = Vec::from_iter(periods.within(from, to).take(Self::MAX_BACKFILL + 1));
+        let all = Vec::from_iter(periods.within(from, to).take(Self::MAX_BACKFILL + 1));
         if all.is_empty() || all.len() > Self::MAX_BACKFILL {
             return Err(ScheduleError::Range { id: id.clone(), is_empty: all.is_empty() });
         }
-        all.retain(|period| self.again || !periods.has_run(*period));
-        Ok(all)
+        Ok(if self.again { all } else { all.into_iter().flat_map(|period| periods.missing(period)).collect() })
     }
 
     /// Enqueues a task for each of the [`periods`](Self::periods) of a past range, and returns their ids.
@@ -132,13 +147,14 @@ impl Schedules {
     ) -> Result<Vec<TaskId>, ScheduleError> {
         let wanted = self.periods(id, from, to).await?;
         let request = self.request_id.clone().unwrap_or_else(|| unique_id().to_string());
-        let request =
-            format!("{:x}", text_hash(format!("{request} {:?} {:?}", wanted.first(), wanted.last()).as_bytes()));
+        let request = serde_json::json!([request, wanted.first(), wanted.last()]).to_string();
+        let request = format!("{:x}", text_hash(request.as_bytes()));
         let next_batch = |Current { schedule: Schedule { spec, .. }, periods, .. }: &mut Current,
                           run: &mut ScheduleRun| {
             let done_until = periods.request(&request);
-            let open =
-                wanted.iter().filter(|own| Some(own.end) > done_until && (self.again || !periods.has_run(**own)));
+            let open = wanted
+                .iter()
+                .filter(|own| Some(own.end) > done_until && (self.again || periods.missing(**own).eq([**own])));
             for period in Vec::from_iter(open.take((BATCH_BYTES / spec.payload.len().max(1)).clamp(1, BATCH)).copied())
             {
                 periods.record(period);
@@ -167,12 +183,8 @@ impl Schedules {
         Ok(periods.take_due().take(if schedule.spec.keeps_every_run() { Self::MAX_BACKFILL } else { 0 }).collect())
     }
 
-    /// Skips the periods that a paused schedule [owes](Self::owed). A backfill can still run them.
-    ///
-    /// # Errors
-    /// The same as for [`last_period`](Self::last_period), and [`ScheduleError::Busy`] if concurrent changes keep
-    /// interfering.
-    pub async fn skip_owed(&self, id: &ScheduleId) -> Result<(), ScheduleError> {
+    /// Passes the periods that a paused schedule owes.
+    pub(super) async fn pass_owed(&self, id: &ScheduleId) -> Result<(), ScheduleError> {
         let skip = |Current { schedule, periods, .. }: &mut Current, run: &mut ScheduleRun| {
             run.missed = periods.take_due().take(Self::MAX_BACKFILL).count().try_into().unwrap_or(u32::MAX);
             periods.skip_due();

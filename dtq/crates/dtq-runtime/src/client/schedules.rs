@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use dtq_core::schedule::{Recurrence, RecurrenceError};
+use dtq_core::schedule::{Periods, Recurrence, RecurrenceError};
 use dtq_core::store::{ScheduleAction, ScheduleOutcome, ScheduleQuery, ScheduleRequest, StoreError};
 use dtq_core::types::{
     Delay, MissedRunPolicy, NameError, NewTask, OverlapPolicy, Period, Schedule, ScheduleId, ScheduleSpec, TaskId,
@@ -57,22 +57,24 @@ pub enum ScheduleError {
     #[error("schedule {0} has enqueued nothing, because another task has its unique key: wait for that task")]
     KeyInUse(ScheduleId),
     /// The period of a run by hand has already had a task.
-    #[error("schedule {id} has already run its last period, {period}: to repeat it, add `--again` or set `again`")]
+    #[error("schedule {id} has already run the period up to {local_end}: to repeat it, add `--again` or set `again`")]
     #[non_exhaustive]
     HasRun {
         /// The schedule.
         id: ScheduleId,
         /// Its last complete period.
         period: Period,
+        /// The end of that period, in the schedule's zone.
+        local_end: String,
     },
     /// A backfill needs a task with a period.
     #[error("schedule {0} has no periods to backfill: give its function a parameter `period: Period`")]
     NoPeriods(ScheduleId),
     /// The range of a backfill has no past run, or too many.
     #[error(
-        "schedule {id}: a backfill needs 1 to {} past periods, and this range has {}",
+        "schedule {id}: a backfill needs 1 to {} periods, and this range has {}",
         Schedules::MAX_BACKFILL,
-        if *.is_empty { "none: widen it, or swap its start and its end" } else { "more: split it" }
+        if *.is_empty { "none that has ended: begin earlier, or swap its start and its end" } else { "more: split it" }
     )]
     #[non_exhaustive]
     Range {
@@ -247,7 +249,10 @@ impl ScheduleInfo {
         let recurrence = Recurrence::from_timing(&schedule.spec.timing);
         let is_active = schedule.declared && !schedule.paused;
         let next = if is_active && let Ok(recurrence) = &recurrence {
-            schedule.next_run_at.or_else(|| recurrence.next_after(schedule.since))
+            schedule.next_run_at.or_else(|| {
+                let period = || Some(Periods::of(&schedule, Timestamp::MAX).ok()?.peek()?.end);
+                if schedule.spec.keeps_every_run() { period() } else { recurrence.next_after(schedule.since) }
+            })
         } else {
             None
         };
@@ -285,13 +290,14 @@ pub struct Schedules {
     /// The reason in the audit log.
     pub(super) reason: String,
     pub(super) again: bool,
+    pub(super) skip_owed: bool,
     pub(super) request_id: Option<String>,
 }
 
 impl Client {
     /// Returns a handle for managing schedules at run time.
     pub fn schedules(&self) -> Schedules {
-        Schedules { client: self.clone(), reason: String::new(), again: false, request_id: None }
+        Schedules { client: self.clone(), reason: String::new(), again: false, skip_owed: false, request_id: None }
     }
 }
 
@@ -321,7 +327,7 @@ impl Schedules {
     /// This replaces the whole schedule, whereas `app schedule change` keeps the options that you leave out. If the
     /// times are the same, the schedule keeps its next run. A run that is already due is kept in any case, and gets the
     /// new arguments and options. New times apply from now on, after one bridging [`Period`]. A paused schedule stays
-    /// paused.
+    /// paused. Runs wait only for earlier ones of the same group, so change the group while none is unfinished.
     ///
     /// # Errors
     /// Returns [`ScheduleError::NotFound`] if there is no such schedule, [`ScheduleError::DeclaredInCode`] if a task
@@ -362,6 +368,9 @@ impl Schedules {
         if spec.period_argument.is_some() && spec.missed == MissedRunPolicy::Skip {
             return invalid("missed", "a function that takes a `Period` gets every one: leave out this option");
         }
+        if spec.period_argument.is_some() && spec.own_options.is_some_and(|own| own.ttl) && spec.policy.ttl.is_some() {
+            return invalid("ttl", "a function that takes a `Period` gets every one: leave out this option");
+        }
         if spec.keeps_every_run() && spec.unique.is_some() {
             return invalid(
                 "unique",
@@ -387,12 +396,15 @@ impl Schedules {
     }
 
     /// Resumes a paused schedule. With a [`Period`] or [`MissedRunPolicy::All`], each run that it
-    /// [owes](Self::owed) starts, unless you [skip](Self::skip_owed) them first.
+    /// [owes](Self::owed) starts, unless you set [`skip_owed`](Self::skip_owed).
     ///
     /// # Errors
     /// Returns [`ScheduleError::NotFound`] if there is no such schedule, or [`ScheduleError::Store`] if the store
-    /// fails.
+    /// fails. Skipping can also fail with [`ScheduleError::Busy`] or [`ScheduleError::Unfinished`].
     pub async fn resume(&self, id: &ScheduleId) -> Result<(), ScheduleError> {
+        if self.skip_owed {
+            self.pass_owed(id).await?;
+        }
         self.act(id, ScheduleAction::Resume).await
     }
 

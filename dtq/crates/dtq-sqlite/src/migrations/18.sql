@@ -38,5 +38,5 @@ UPDATE workflows SET awaited_signals = (
 WHERE waits GLOB '*signal *';
 
 ALTER TABLE schedules RENAME covered_until TO progress;
-ALTER TABLE schedules ADD changed_at INTEGER;
+ALTER TABLE schedules ADD edits TEXT;
 ALTER TABLE schedules ADD recent_tasks TEXT;

@@ -201,7 +201,7 @@ pub(super) fn promote_task(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<()>
 
     let is_retry = head.status == Status::Retrying;
     let attempt = if is_retry { head.attempt.saturating_add(1) } else { head.attempt };
-    if is_retry && head.steps_aside() && txn.rejoin_order(head.seq)? {
+    if head.status != Status::Waiting && head.steps_aside() && txn.rejoin_order(head.seq)? {
         return txn.delay(&Head { attempt, ..head.clone() }, Status::Waiting, Timestamp::NEVER, None, head.settled);
     }
     txn.make_ready(head, attempt, head.settled, txn.now)?;

@@ -4,8 +4,8 @@
 //! A requeued task returns to its *place*. If a later task has already begun, that one is *pinned* at the front until
 //! it ends.
 //!
-//! A run of a schedule can *step aside*: it leaves its group while it waits for a retry, and then returns in the same
-//! way.
+//! A run of a schedule can *step aside*: it leaves its group while it snoozes or waits for a retry, and then returns in
+//! the same way.
 //!
 //! The tasks with a unique key that merges calls form such a group, too.
 //!

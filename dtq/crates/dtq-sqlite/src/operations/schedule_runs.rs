@@ -81,7 +81,9 @@ pub(super) fn run_schedule(txn: &mut Txn<'_>, run: &ScheduleRun) -> JobResult<Ru
     }
     let skipped = enqueued_ids.len() < run.tasks.len();
     stored.skipped += i64::from(run.missed);
-    stored.progress = run.progress.clone().or(stored.progress);
+    if run.progress.is_some() {
+        (stored.progress, stored.edits) = (run.progress.clone(), None);
+    }
     if skipped {
         stored.skipped += 1;
     } else {

@@ -14,7 +14,7 @@ use crate::transaction::{QueueTxn, View};
 /// The columns that [`StoredSchedule::read`] reads.
 const COLUMNS: &str =
     "name, spec, payload, in_code, revision, paused, undeclared_at, declared_until, since, planned_at, next_at,
-    check_at, last_at, last_task, enqueued, skipped, progress, changed_at, recent_tasks";
+    check_at, last_at, last_task, enqueued, skipped, progress, edits, recent_tasks";
 
 /// The row of a schedule. Instants are milliseconds.
 #[derive(Debug, Clone, Default)]
@@ -36,7 +36,7 @@ pub(super) struct StoredSchedule {
     pub(super) enqueued: i64,
     pub(super) skipped: i64,
     pub(super) progress: Option<String>,
-    pub(super) changed_at: Option<i64>,
+    pub(super) edits: Option<String>,
     pub(super) recent_tasks: Vec<TaskId>,
 }
 
@@ -68,7 +68,7 @@ impl StoredSchedule {
             enqueued: row.get("enqueued")?,
             skipped: row.get("skipped")?,
             progress: row.get("progress")?,
-            changed_at: row.get("changed_at")?,
+            edits: row.get("edits")?,
             recent_tasks: recent_tasks.unwrap_or_default().split(' ').flat_map(str::parse).collect(),
         })
     }
@@ -92,7 +92,10 @@ impl StoredSchedule {
     pub(super) fn define(&mut self, spec: &ScheduleSpec, now: Timestamp) {
         self.spec = schedule_text::write(spec);
         self.payload = spec.payload.clone();
-        self.changed_at = Some(now.as_millis());
+        let (edits, timing) = (self.edits.get_or_insert_default(), schedule_text::timing(spec) + "\n");
+        if !edits.ends_with(&timing) {
+            edits.extend([now.as_millis().to_string(), " ".into(), timing]);
+        }
         self.restart(now, self.next_at.map_or(self.since, |next| next - 1).min(now.as_millis()));
     }
 
@@ -113,8 +116,8 @@ impl StoredSchedule {
             since: Timestamp::from_millis(self.since),
             next_run_at: self.next_at.map(Timestamp::from_millis),
             last_run_at: self.last_at.map(Timestamp::from_millis),
-            changed_at: Timestamp::from_millis(self.changed_at.unwrap_or(self.since)),
             progress: self.progress.clone(),
+            edits: self.edits.clone().unwrap_or_default(),
             recent_task_ids: self.recent_tasks.clone(),
             last_task_id: self.last_task.clone(),
             enqueued: number(self.enqueued),
@@ -160,7 +163,7 @@ impl QueueTxn<'_> {
             enqueued: stored.enqueued,
             skipped: stored.skipped,
             progress: stored.progress,
-            changed_at: stored.changed_at,
+            edits: stored.edits,
             recent_tasks: Vec::from_iter(stored.recent_tasks.iter().map(ToString::to_string)).join(" "),
         })?;
         self.follow_ups.changed_schedules.insert(self.queue.name.clone());

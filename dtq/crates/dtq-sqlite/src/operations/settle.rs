@@ -107,12 +107,12 @@ fn return_to_backlog(
     ready_at: Timestamp,
 ) -> JobResult<Status> {
     let settled = transition_code(transition);
+    if head.steps_aside() && matches!(transition, Transition::Retry { .. } | Transition::Snooze { .. }) {
+        txn.leave_order(head.seq)?;
+    }
     match transition {
         Transition::Retry { delay, .. } => {
             let delay = if head.flags.is_interrupted() { Duration::ZERO } else { *delay };
-            if head.steps_aside() {
-                txn.leave_order(head.seq)?;
-            }
             delay_task(txn, head, Status::Retrying, delay, settled)
         }
         Transition::Snooze { delay } => delay_task(txn, head, Status::Delayed, *delay, settled),

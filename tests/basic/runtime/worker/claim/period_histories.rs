@@ -5,7 +5,7 @@ use std::time::Duration;
 use dtq::prelude::*;
 use dtq::types::schedule::{MissedRunPolicy, OverlapPolicy};
 use dtq::types::{Status, Timestamp};
-use dtq::{NewSchedule, Recurrence};
+use dtq::{Call, NewSchedule, Recurrence, Task, TaskDef};
 use dtq_tests::{Probe, SimulatedProcess, WorkerFixture, World, cases, first_seed, simulate};
 use fastrand::Rng;
 use tokio::time::sleep;
@@ -15,7 +15,12 @@ const MINUTE: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_hours(24);
 
 #[dtq::task(backoff = fixed("3s"), retention = "300d", queue = "default")]
-async fn closes(ctx: &Context, #[state] probe: &Probe, period: Period, version: u8) -> Result<u8, TaskError> {
+async fn closes(
+    ctx: &Context,
+    #[state] probe: &Probe,
+    period: Period,
+    #[arg(default)] version: u8,
+) -> Result<u8, TaskError> {
     sleep(SECOND / 5).await;
     match (period.end.as_millis() / 3_600_000 % 7, ctx.attempt()) {
         (0, _) if probe.count(&period.to_string()) == 0 => {
@@ -23,6 +28,10 @@ async fn closes(ctx: &Context, #[state] probe: &Probe, period: Period, version: 
             Err(TaskError::permanent("it is broken"))
         }
         (1 | 2, 1 | 2) => Err("it is down".into()),
+        (3, _) if probe.count(&period.to_string()) == 0 => {
+            probe.note(period.to_string());
+            Err(TaskError::snooze(SECOND))
+        }
         _ => Ok(version),
     }
 }
@@ -46,20 +55,40 @@ fn is_interval(times: &Recurrence, period: Period) -> bool {
 struct History {
     /// The times of the schedule, each with the moment from which it applies.
     edits: Vec<(Timestamp, Recurrence)>,
-    backfilled: Vec<Period>,
     skipped: Vec<Period>,
+    is_declared: bool,
+    group: Option<&'static str>,
     has_allowed_overlaps: bool,
 }
 
+/// A version of the schedule, which a client adds or a program declares.
+struct Version {
+    added: NewSchedule,
+    declared: TaskDef,
+}
+
 impl History {
-    fn edit(&mut self, w: &World, rng: &mut Rng) -> NewSchedule {
+    fn edit(&mut self, w: &World, rng: &mut Rng) -> Version {
         let recurrence = self.edits.last().filter(|_| rng.bool()).map_or_else(|| times(rng), |(_, same)| same.clone());
         self.edits.push((w.now(), recurrence.clone()));
         let overlap = if rng.u8(..8) == 0 { OverlapPolicy::Allow } else { OverlapPolicy::Skip };
         self.has_allowed_overlaps |= overlap == OverlapPolicy::Allow;
         let missed = if rng.u8(..4) == 0 { MissedRunPolicy::All } else { MissedRunPolicy::Once };
-        let call = closes::enqueue(Period::EACH, rng.u8(..2)).priority(rng.u8(..2));
-        NewSchedule::new("closes", recurrence, &call).unwrap().overlap(overlap).missed(missed)
+        let mut declared = closes::DEF;
+        let (cron, zone, every) = recurrence.timing().parts();
+        (declared.cron, declared.tz) = (cron.map(|text| &*text.leak()), zone.map_or("UTC", |text| text.leak()));
+        (declared.every, declared.priority) = (every.map(Duration::from_millis), rng.u8(..2));
+        (declared.overlap, declared.missed) = (overlap, missed);
+
+        if rng.u8(..16) == 0 && !self.is_declared {
+            // The runs of each group wait only for each other.
+            self.has_allowed_overlaps |= self.edits.len() > 1;
+            self.group = self.group.xor(Some("billing"));
+        }
+        let call = closes::enqueue(Period::EACH, rng.u8(..2)).priority(declared.priority);
+        let call = self.group.into_iter().fold(call, Call::group);
+        let added = NewSchedule::new("closes", recurrence, &call).unwrap().overlap(overlap).missed(missed);
+        Version { added, declared }
     }
 
     /// Checks the periods that have a task or were skipped.
@@ -68,8 +97,9 @@ impl History {
         for pair in periods.windows(2) {
             assert_eq!(pair[0].end, pair[1].start, "the periods do not join: {periods:?}\n{self:?}");
         }
-        for period in periods.into_iter().filter(|period| !self.backfilled.contains(period)) {
-            let is_whole = self.edits.iter().any(|(since, times)| *since < period.end && is_interval(times, period));
+        for period in periods.into_iter().filter(|period| period.end > self.edits[0].0) {
+            let current = self.edits.iter().rfind(|(since, _)| *since < period.end);
+            let is_whole = current.is_some_and(|(_, times)| is_interval(times, period));
             let bridges = self.edits.iter().any(|(at, _)| (period.start..period.end).contains(at));
             assert!(is_whole || bridges, "{period} is not one interval\n{self:?}");
         }
@@ -86,11 +116,21 @@ async fn periods_join(w: &World, mut rng: Rng) {
     }
     w.advance(day.minus(DAY + MINUTE * 7).since(w.now()));
 
-    let mut history = History::default();
+    let is_declared = rng.bool();
+    let mut history = History { is_declared, ..History::default() };
     let began = w.now();
-    let id = schedules.add(history.edit(w, &mut rng)).await.unwrap();
-    let start = async || fixture.process_with(WorkerFixture::defaults()).await;
-    let mut workers: [SimulatedProcess; 2] = [start().await, start().await];
+    let mut version = history.edit(w, &mut rng);
+    let id = version.added.id().clone();
+    if !is_declared {
+        schedules.add(version.added.clone()).await.unwrap();
+    }
+    let start = async |version: &Version| {
+        let (process, mut app) = (SimulatedProcess::new(w), fixture.app());
+        app.only_registered().register_as::<closes>(if is_declared { &version.declared } else { &closes::DEF });
+        process.worker(app, WorkerFixture::defaults()).await;
+        process
+    };
+    let mut workers = [start(&version).await, start(&version).await];
     sleep(SECOND).await;
     for _ in 0..40 {
         let worker = &mut workers[rng.usize(..2)];
@@ -101,8 +141,7 @@ async fn periods_join(w: &World, mut rng: Rng) {
             7 => {
                 schedules.pause(&id).await.unwrap();
                 history.skipped.extend(schedules.owed(&id).await.unwrap());
-                schedules.skip_owed(&id).await.unwrap();
-                schedules.resume(&id).await.unwrap();
+                schedules.clone().skip_owed(true).resume(&id).await.unwrap();
             }
             8 => {
                 let after_skips = history.skipped.last().map_or(began, |period| period.end);
@@ -110,13 +149,20 @@ async fn periods_join(w: &World, mut rng: Rng) {
                 let periods = schedules.periods(&id, from, to).await.unwrap_or_default();
                 if periods.first().is_some_and(|first| first.start >= after_skips) {
                     schedules.backfill(&id, from, to).await.unwrap();
-                    history.backfilled.extend(periods);
                 }
             }
-            9 | 10 => schedules.change(history.edit(w, &mut rng)).await.unwrap(),
+            9 | 10 if is_declared => {
+                version = history.edit(w, &mut rng);
+                for worker in &mut workers {
+                    let new = start(&version).await;
+                    sleep(SECOND).await;
+                    std::mem::replace(worker, new).kill();
+                }
+            }
+            9 | 10 => schedules.change(history.edit(w, &mut rng).added).await.unwrap(),
             11 => {
                 worker.kill();
-                *worker = start().await;
+                *worker = start(&version).await;
             }
             12 => worker.lose_next_reply(["run_schedules", "settle", "claim"][rng.usize(..3)]),
             13 => worker.refuse_connections(),

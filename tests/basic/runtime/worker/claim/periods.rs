@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use dtq::prelude::*;
+use dtq::store::Transition;
 use dtq::types::limits::LimitChanges;
 use dtq::types::schedule::{MissedRunPolicy, OverlapPolicy, Schedule, ScheduleId};
-use dtq::types::{Status, Timestamp};
+use dtq::types::{ErrorKind, Failure, Status, Timestamp};
 use dtq::{Call, NewSchedule, Recurrence, RunningWorker, ScheduleError, Schedules, Task};
 use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, drains, eventually, on_all_stores};
 
@@ -154,6 +155,30 @@ async fn a_retry_lets_later_periods_pass_and_then_waits_for_its_turn(w: &World) 
     assert_eq!(hourly.periods(), hours([1, 2, -1]));
 }
 
+async fn a_snooze_lets_later_periods_pass_and_then_waits_for_its_turn(w: &World) {
+    let hourly = Hourly::new(w).await;
+    let ids = hourly.backfill(&hourly.schedules, -4, 0).await;
+    w.snooze(&w.claim_one().await, MINUTE).await;
+    let running = w.claim_one().await;
+    w.advance(MINUTE * 2);
+    assert!(w.claim(9).await.is_empty());
+    w.succeed(&running).await;
+    let snoozed = w.claim_one().await;
+    assert_eq!((&snoozed.lease.task_id, snoozed.lease.attempt), (&ids[0], 1));
+    w.succeed(&snoozed).await;
+
+    // A worker that cannot run it does not change the order.
+    let failure = Failure::new(ErrorKind::UnknownTask, "it is too old");
+    w.settle(&w.claim_one().await, Transition::Postpone { delay: MINUTE, failure }).await;
+    assert!(w.claim(9).await.is_empty());
+    w.advance(MINUTE * 2);
+    // The earlier period goes first, whichever is due first.
+    w.snooze(&w.claim_one().await, MINUTE * 2).await;
+    w.snooze(&w.claim_one().await, MINUTE).await;
+    w.advance(MINUTE * 3);
+    assert_eq!(w.claim_one().await.lease.task_id, ids[2]);
+}
+
 async fn with_all_runs_in_order_a_dead_letter_holds_the_later_ones(w: &World) {
     let hourly = Hourly::of(w, MissedRunPolicy::All, sums_up::enqueue).await;
     hourly.fixture.probe.note("broken at 3");
@@ -191,9 +216,13 @@ async fn periods_of_a_pause_that_were_backfilled_or_skipped_do_not_start(w: &Wor
 
     schedules.pause(id).await.unwrap();
     w.advance(HOUR * 2);
-    schedules.skip_owed(id).await.unwrap();
-    schedules.resume(id).await.unwrap();
-    hourly.work_after(1).await;
+    let skipping = schedules.clone().skip_owed(true);
+    skipping.resume(id).await.unwrap();
+    assert!(schedules.owed(id).await.unwrap().is_empty());
+    // A request that comes twice skips nothing of the active schedule.
+    w.advance(HOUR);
+    skipping.resume(id).await.unwrap();
+    hourly.work_after(0).await;
     assert_eq!((hourly.backfill(schedules, 0, 9).await.len(), hourly.stored().await.skipped), (2, 2));
     hourly.work_after(0).await;
     assert_eq!(hourly.periods(), hours([1, 2, 0, 3, 6, 4, 5]));
@@ -211,6 +240,36 @@ async fn the_present_does_not_wait_for_a_backfill(w: &World) {
     assert_eq!(hourly.fixture.probe.most_inside(), 1);
 }
 
+async fn with_overlaps_the_present_does_not_wait_for_a_backfill_either(w: &World) {
+    let hourly = Hourly::new(w).await;
+    let overlapping = hourly.with_times(Recurrence::every(HOUR).unwrap()).overlap(OverlapPolicy::Allow);
+    hourly.schedules.change(overlapping).await.unwrap();
+    w.set_limits(LimitChanges::new().concurrency(0)).await;
+    hourly.backfill(&hourly.schedules, -20, 0).await;
+    hourly.after(1).await.stop().await;
+    w.set_limits(LimitChanges::new().concurrency(1)).await;
+    hourly.work_after(0).await;
+    // Lower priorities get one start in eight.
+    let periods = hourly.periods();
+    assert!(periods.len() == 21 && periods[..2].contains(&"0..1".into()), "{periods:?}");
+}
+
+#[dtq::task(ttl = "1s")]
+async fn sums_up_soon(zero: i64, period: Period) {
+    let _ = (zero, period);
+}
+
+async fn no_time_to_live_drops_a_period(w: &World) {
+    let hourly = Hourly::of(w, MissedRunPolicy::Once, sums_up_soon::enqueue).await;
+    let id = hourly.backfill(&hourly.schedules, -1, 0).await.remove(0);
+    assert_eq!(w.record(&id).await.policy.ttl, None);
+
+    let call = sums_up::enqueue(0, Period::EACH).ttl(HOUR);
+    let schedule = NewSchedule::new("sums", Recurrence::every(HOUR).unwrap(), &call).unwrap();
+    let refused = hourly.schedules.change(schedule).await.unwrap_err().to_string();
+    assert!(refused.contains("ttl") && refused.contains("gets every one"), "{refused}");
+}
+
 async fn one_request_runs_nothing_twice(w: &World) {
     let hourly = Hourly::new(w).await;
     hourly.work_after(2).await;
@@ -219,7 +278,7 @@ async fn one_request_runs_nothing_twice(w: &World) {
     assert_eq!(first.len() + second.len(), 3);
     assert!(hourly.backfill(&hourly.schedules, -1, 2).await.is_empty());
 
-    for (from, remedy) in [(Duration::ZERO, "widen"), (HOUR * 20_000, "split")] {
+    for (from, remedy) in [(Duration::ZERO, "begin earlier"), (HOUR * 20_000, "split")] {
         let error = hourly.schedules.backfill(&hourly.id, from, Duration::ZERO).await.unwrap_err();
         assert!(matches!(error, ScheduleError::Range { .. }) && error.to_string().contains(remedy), "{error}");
     }
@@ -266,6 +325,57 @@ async fn new_times_apply_from_the_edit_after_one_bridging_period(w: &World) {
     assert_eq!(hourly.periods()[2..], ["17..18", "18..19", "19..24", "24..30"]);
 }
 
+async fn each_edit_applies_from_its_own_time_though_no_worker_has_seen_it(w: &World) {
+    let hourly = Hourly::new(w).await;
+    for (hours, interval) in [(2, 6), (11, 2), (4, 24), (0, 1)] {
+        w.advance(HOUR * hours);
+        hourly.change_interval(HOUR * interval).await;
+    }
+    let next = hourly.schedules.get(&hourly.id).await.unwrap().unwrap().next;
+    assert_eq!(next, Some(hourly.zero.plus(HOUR)));
+    hourly.work_after(2).await;
+    assert_eq!(hourly.periods(), ["0..1", "1..2", "2..6", "6..12", "12..14", "14..16", "16..18", "18..19"]);
+    assert_eq!(hourly.stored().await.edits, "");
+
+    // Changes that keep the times do not pile up.
+    for zero in 1..4 {
+        let call = sums_up::enqueue(zero, Period::EACH);
+        hourly
+            .schedules
+            .change(NewSchedule::new("sums", Recurrence::every(HOUR).unwrap(), &call).unwrap())
+            .await
+            .unwrap();
+    }
+    assert_eq!(hourly.stored().await.edits.lines().count(), 1);
+}
+
+async fn a_backfill_after_an_edit_fills_each_gap_with_the_periods_of_its_time(w: &World) {
+    let hourly = Hourly::new(w).await;
+    let Hourly { schedules, id, .. } = &hourly;
+    hourly.backfill(schedules, -4, -3).await;
+    hourly.work_after(1).await;
+    schedules.pause(id).await.unwrap();
+    w.advance(HOUR * 3);
+    schedules.clone().skip_owed(true).resume(id).await.unwrap();
+    hourly.change_interval(HOUR * 3).await;
+    hourly.work_after(5).await;
+    assert_eq!(hourly.periods(), ["-4..-3", "0..1", "4..6", "6..9"]);
+
+    hourly.backfill(schedules, -9, 9).await;
+    hourly.backfill(&schedules.clone().again(true), 3, 6).await;
+    hourly.work_after(0).await;
+    assert_eq!(hourly.periods()[4..], ["-9..-6", "-6..-4", "-3..0", "1..2", "2..3", "3..4", "3..4", "4..6"]);
+
+    // The oldest times are forgotten.
+    for edit in 0..24 {
+        hourly.change_interval(HOUR * (1 + edit % 2)).await;
+        w.advance(HOUR);
+    }
+    hourly.work_after(2).await;
+    assert_eq!(hourly.stored().await.progress.unwrap().matches("every").count(), 16);
+    assert!(schedules.periods(id, hourly.zero, w.now()).await.unwrap().is_empty());
+}
+
 async fn a_backfill_does_not_hide_the_outcome_of_the_last_regular_run(w: &World) {
     let hourly = Hourly::new(w).await;
     hourly.fixture.probe.note("broken at 1");
@@ -295,8 +405,11 @@ async fn a_run_of_an_earlier_release_keeps_its_period(w: &World) {
     w.advance(HOUR * 2);
     let refused = hourly.schedules.run_now(&hourly.id).await.unwrap_err();
     assert!(matches!(refused, ScheduleError::Unfinished { .. }), "{refused}");
+    w.cancel(&old).await;
+    let refused = format!("{:?}", w.client().requeue([old.clone()]).send("").await);
+    assert!(refused.contains("may have covered"), "{refused}");
+    w.client().requeue([old]).force().send("").await.unwrap();
     let worker = hourly.fixture.worker().await;
-    w.client().run_now(&old, "").await.unwrap();
     hourly.fixture.probe.wait_for("0..2", 1).await;
     worker.stop().await;
     hourly.work_after(1).await;
@@ -420,13 +533,18 @@ on_all_stores! {
     each_missed_or_paused_period_has_its_own_run,
     a_workflow_gets_each_period_too,
     a_retry_lets_later_periods_pass_and_then_waits_for_its_turn,
+    a_snooze_lets_later_periods_pass_and_then_waits_for_its_turn,
     with_all_runs_in_order_a_dead_letter_holds_the_later_ones,
     a_run_by_hand_gets_the_last_complete_period,
     periods_of_a_pause_that_were_backfilled_or_skipped_do_not_start,
     the_present_does_not_wait_for_a_backfill,
+    with_overlaps_the_present_does_not_wait_for_a_backfill_either,
+    no_time_to_live_drops_a_period,
     one_request_runs_nothing_twice,
     dates_are_days_in_the_zone_of_the_schedule,
     new_times_apply_from_the_edit_after_one_bridging_period,
+    each_edit_applies_from_its_own_time_though_no_worker_has_seen_it,
+    a_backfill_after_an_edit_fills_each_gap_with_the_periods_of_its_time,
     a_backfill_does_not_hide_the_outcome_of_the_last_regular_run,
     a_run_of_an_earlier_release_keeps_its_period,
     a_unique_workflow_does_not_overlap_the_run_of_a_user,

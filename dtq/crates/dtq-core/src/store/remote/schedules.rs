@@ -63,6 +63,7 @@ pub(super) fn attach(request: &mut Request, spec: &ScheduleSpec) -> Value {
     json!({
         "name": spec.id.name(),
         "spec": schedule_text::write(spec),
+        "timing": schedule_text::timing(spec),
         "payload": request.attach(spec.payload.clone()),
     })
 }
@@ -105,8 +106,8 @@ pub fn read_schedule(queue: &QueueName, text: &Bytes) -> Option<Schedule> {
             since: state.time("since")?,
             next_run_at: state.time("next"),
             last_run_at: state.time("last"),
-            changed_at: state.time("changed").or(state.time("since"))?,
             progress: state.get("progress"),
+            edits: state.get("edits").unwrap_or_default(),
             recent_task_ids: state.text("recent_tasks").unwrap_or_default().split(' ').flat_map(str::parse).collect(),
             last_task_id: state.get("last_task"),
             enqueued: state.get("enqueued")?,

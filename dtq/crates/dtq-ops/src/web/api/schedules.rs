@@ -271,11 +271,7 @@ pub(super) async fn pause(Caller(site, access): Caller, path: SchedulePath, Body
 pub(super) async fn resume(Caller(site, access): Caller, path: SchedulePath, Body(body): Body) -> HandlerResult {
     let id = path.id()?;
     let ResumeRequest { skip, reason } = body.into_request()?;
-    let schedules = schedules_for(&site, &access, reason);
-    if skip.skip_owed == Some(true) {
-        schedules.skip_owed(&id).await?;
-    }
-    schedules.resume(&id).await?;
+    schedules_for(&site, &access, reason).skip_owed(skip.skip_owed == Some(true)).resume(&id).await?;
     show(&site, id).await
 }
 
@@ -315,10 +311,10 @@ pub(super) async fn backfill(Caller(site, access): Caller, path: SchedulePath, B
     let again = range.again == Some(true);
     let schedules = schedules_for(&site, &access, reason).again(again);
     // A confirmation has a hash of the request, the range that was shown, and a random id.
-    let request = format!("{:x}", text_hash(format!("{id} {from} {to} {again}").as_bytes()));
+    let request = format!("{:x}", text_hash(format!(r#"["{id}","{from}","{to}",{again}]"#).as_bytes()));
     let Some(confirmation) = range.confirmation else {
         let preview = Preview::read(&schedules, &id, (from, to), again).await?;
-        let confirmation = preview.range().map(|range| format!("{request}/{range}/{}", unique_id()));
+        let confirmation = preview.range.map(|range| format!("{request}/{range}/{}", unique_id()));
         let periods = Vec::from_iter(preview.periods.iter().map(|period| PeriodView::new(&preview.info, *period)));
         let preview = BackfillPreview { count: periods.len(), periods, have_run: preview.have_run, confirmation };
         return Ok((StatusCode::PRECONDITION_REQUIRED, Json(preview)).into_response());

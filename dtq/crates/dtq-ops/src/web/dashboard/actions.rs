@@ -83,10 +83,7 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
                 schedules.pause(&id).await?;
             } else {
                 unless(was_paused, "was-running");
-                if was_paused && action == "skip-periods" {
-                    schedules.skip_owed(&id).await?;
-                }
-                schedules.resume(&id).await?;
+                schedules.skip_owed(action == "skip-periods").resume(&id).await?;
             }
         }
         "change-schedule" => schedules.change(changed_schedule(&visit, schedule()?).await?).await?,

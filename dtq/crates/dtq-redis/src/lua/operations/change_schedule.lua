@@ -7,8 +7,8 @@ local protocol = require('protocol')
 local queue = require('queue')
 local schedules = require('schedules')
 
--- A function for each action. It returns `changed`, `unchanged`, or the reply that refuses the action. `definition` is
--- that of a schedule to add or change.
+-- A function for each action. It returns `changed`, `unchanged`, or the reply that refuses the action. `definition` and
+-- `timing` are those of a schedule to add or change.
 local actions = {}
 
 -- Returns whether a client has already defined a schedule as the request does.
@@ -17,12 +17,12 @@ local function is_as_wanted(schedule, definition)
 end
 
 -- Adds a schedule. It replaces an `old` one that no worker declares any more, and keeps its pause.
-function actions.add(q, name, old, definition)
+function actions.add(q, name, old, definition, timing)
   if old then
     if is_as_wanted(old, definition) then return 'unchanged' end
     if old.origin == 'client' or schedules.is_declared(q, old) then return 'exists' end
   end
-  local schedule = schedules.new(q, name, 'client', definition)
+  local schedule = schedules.new(q, name, 'client', definition, timing)
   if old then schedule.paused = old.paused end
   schedules.restart(q, name, schedule, q.now)
   schedules.write(q, name, schedule)
@@ -30,13 +30,13 @@ function actions.add(q, name, old, definition)
 end
 
 -- Replaces the definition of a schedule. One that no worker declares any more belongs to the clients from then on.
-function actions.change(q, name, schedule, definition)
+function actions.change(q, name, schedule, definition, timing)
   if schedules.is_declared(q, schedule) then return 'in_code' end
   if is_as_wanted(schedule, definition) then return 'unchanged' end
   schedule.origin = 'client'
   schedule.undeclared = nil
   schedule.definition = definition
-  schedules.restart_after_change(q, name, schedule)
+  schedules.restart_after_change(q, name, schedule, timing)
   schedules.write(q, name, schedule)
   return 'changed'
 end
@@ -76,7 +76,7 @@ return protocol.operation(function(q, request, attachments)
   if not schedule and not applies_without_schedule then return 'not_found' end
 
   local definition = request.schedule and schedules.definition(request.schedule, attachments)
-  local outcome = actions[action](q, request.name, schedule, definition)
+  local outcome = actions[action](q, request.name, schedule, definition, definition and request.schedule.timing)
   if outcome == 'unchanged' then return 'done' end
   if outcome ~= 'changed' then return outcome end
 

@@ -29,16 +29,16 @@ local function declare_definitions(q, definitions, try_declare)
 end
 
 -- Returns the outcome, and whether the schedule is new.
-local function declare_schedule(q, name, definition)
+local function declare_schedule(q, name, definition, timing)
   local schedule = schedules.read(q, name)
   if schedule and schedule.origin ~= 'code' then return 'taken' end
   local differs = schedule and not schedules.is_defined_as(schedule, definition)
   local is_new = not schedule
   if is_new then
-    schedule = schedules.new(q, name, 'code', definition)
+    schedule = schedules.new(q, name, 'code', definition, timing)
     schedules.restart(q, name, schedule, q.now)
   elseif differs then
-    schedules.restart_after_change(q, name, schedule)
+    schedules.restart_after_change(q, name, schedule, timing)
   elseif schedule.undeclared then
     -- A worker declares the schedule again. Its stored next run stays, so that the runs since then count as missed.
     local next_check
@@ -70,7 +70,7 @@ return protocol.operation(function(q, request, attachments)
     q.schedule_name = one.name
     local outcome, is_new = 'outdated', false
     if try_declare('schedule ' .. one.name, one.spec) then
-      outcome, is_new = declare_schedule(q, one.name, schedules.definition(one, attachments))
+      outcome, is_new = declare_schedule(q, one.name, schedules.definition(one, attachments), one.timing)
     end
     reply.outcomes[i] = outcome
     reply.has_created_schedule = reply.has_created_schedule or is_new

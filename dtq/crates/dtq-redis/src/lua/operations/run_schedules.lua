@@ -110,7 +110,7 @@ local function run(q, request, attachments)
   if not schedule or is_stale(q, schedule, request) then return { outcome = 'stale' } end
 
   local reply = enqueue_or_skip(q, schedule, request, attachments)
-  schedule.covered = request.progress or schedule.covered
+  if request.progress then schedule.covered, schedule.edits = request.progress, nil end
   schedule.skipped = schedule.skipped + request.missed
   if reply.outcome == 'skipped' then
     schedule.skipped = schedule.skipped + 1

@@ -50,7 +50,6 @@ impl RunState {
 /// Starts the due runs of the schedules that a claim has returned, and logs failures. A later claim of any worker
 /// returns those schedules again.
 pub(crate) async fn start(store: &dyn Store, registry: Option<&Registry>, all: &[DueSchedule], state: &RunState) {
-    let count = all.len();
     let mut ready = Vec::new();
     for mut due in with_current_options(store, registry, all.to_vec()).await {
         match migrate_progress(store, &mut due.schedule).await {
@@ -61,7 +60,7 @@ pub(crate) async fn start(store: &dyn Store, registry: Option<&Registry>, all: &
     }
     let Some(DueSchedule { schedule, now }) = ready.first() else { return };
     let queue = schedule.spec.id.queue();
-    let busy_since = state.busy_since(queue, count, *now);
+    let busy_since = state.busy_since(queue, all.len(), *now);
     let mut batches: Vec<Vec<(&DueSchedule, ScheduleRun)>> = Vec::new();
     for due in &ready {
         match (compute(due, busy_since), batches.last_mut()) {
@@ -267,8 +266,8 @@ mod tests {
             since: Timestamp::default(),
             next_run_at: next,
             last_run_at: None,
-            changed_at: Timestamp::default(),
             progress: None,
+            edits: String::new(),
             last_task_id: None,
             recent_task_ids: Vec::new(),
             enqueued: 0,
@@ -317,6 +316,20 @@ mod tests {
         // After a run by hand.
         assert_eq!(minutes(Some(90)), [[90, 120], [120, 180]]);
         assert!(minutes(Some(190)).is_empty());
+    }
+
+    #[test]
+    fn a_schedule_that_an_earlier_format_has_paused_owes_each_period() {
+        let mut due = hourly(MissedRunPolicy::All, OverlapPolicy::Skip, 200);
+        (due.schedule.since, due.schedule.progress) = (due.now, Some(Timestamp::from_millis(HOUR).to_string()));
+        assert_eq!(computed(&due), (2, Some(3), Some(4)));
+    }
+
+    #[test]
+    fn unreadable_times_stop_a_schedule_only_until_the_next_edit() {
+        let mut due = hourly(MissedRunPolicy::All, OverlapPolicy::Skip, 60);
+        due.schedule.edits = r#"5 {"cron":{"expression":"0 * * * *","zone":"Mars/Base"}}"#.into();
+        assert_eq!(computed(&due), (1, Some(1), Some(2)));
     }
 
     #[test]
@@ -384,7 +397,6 @@ mod tests {
         let mut fresh = hourly(MissedRunPolicy::All, OverlapPolicy::Allow, 60);
         fresh.schedule.next_run_at = None;
         fresh.schedule.since = Timestamp::from_millis(HOUR);
-        fresh.schedule.changed_at = fresh.schedule.since;
         assert_eq!(computed(&fresh), (0, None, Some(2)));
     }
 }

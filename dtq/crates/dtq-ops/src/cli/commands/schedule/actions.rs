@@ -34,10 +34,13 @@ impl Selection {
         session.client_with_actor().schedules().reason(&*self.reason)
     }
 
-    /// Pauses or resumes the schedules.
-    pub(super) async fn set_paused(&self, session: &mut Session, action: PauseAction) -> CliResult {
+    pub(super) async fn pause(&self, session: &mut Session) -> CliResult {
+        let schedules = self.schedules(session);
+        self.set_paused(session, &schedules, PauseAction::Pause).await
+    }
+
+    async fn set_paused(&self, session: &mut Session, schedules: &Schedules, action: PauseAction) -> CliResult {
         for id in &self.ids {
-            let schedules = self.schedules(session);
             let (result, outcome) = match action {
                 PauseAction::Pause => (schedules.pause(id).await, "paused"),
                 PauseAction::Resume => (schedules.resume(id).await, "resumed"),
@@ -86,7 +89,7 @@ pub(in crate::cli) struct Resume {
     #[command(flatten)]
     selection: Selection,
 
-    /// Do not run the periods that have ended during the pause
+    /// Do not run the periods that a paused schedule owes, even those from before its pause
     #[arg(long)]
     skip_owed: bool,
 
@@ -96,7 +99,7 @@ pub(in crate::cli) struct Resume {
 
 impl Resume {
     pub(super) async fn run(&self, session: &mut Session) -> CliResult {
-        let schedules = self.selection.schedules(session);
+        let schedules = self.selection.schedules(session).skip_owed(self.skip_owed);
         for id in &self.selection.ids {
             let info = stored(session, id).await?;
             let owed = or_cli_error(session, schedules.owed(id).await).await?;
@@ -106,12 +109,11 @@ impl Resume {
             let (total, list) = (count(owed.len() as u64, "period"), lines(&info, &owed).join("\n  "));
             if self.skip_owed {
                 self.confirmation.ask(&format!("This skips {total} of {id}:\n  {list}"))?;
-                or_cli_error(session, schedules.skip_owed(id).await).await?;
             } else {
                 self.confirmation.ask(&format!("This runs {total} of {id}, unless you add --skip-owed:\n  {list}"))?;
             }
         }
-        self.selection.set_paused(session, PauseAction::Resume).await
+        self.selection.set_paused(session, &schedules, PauseAction::Resume).await
     }
 }
 

@@ -10,6 +10,7 @@ use crate::cli::error::CliResult;
 use crate::cli::output::note;
 use crate::cli::session::Session;
 use crate::common::periods::{Preview, lines};
+use crate::text::phrases::count;
 use crate::views::BackfillView;
 
 /// A past range of a schedule.
@@ -50,12 +51,16 @@ impl Backfill {
         let schedules = session.client_with_actor().schedules().reason(&*self.reason).again(self.again);
         let preview = or_cli_error(session, Preview::read(&schedules, id, (*from, *to), self.again).await).await?;
         let mut tasks = Vec::new();
-        if let Some(range) = preview.range() {
+        if let Some(range) = preview.range {
             let list = lines(&preview.info, &preview.periods).join("\n  ");
             self.confirmation.ask(&format!("{}\n  {list}", preview.headline()))?;
             tasks = or_cli_error(session, schedules.backfill(id, range.start, range.end).await).await?;
+            note(&format!("enqueued {}", count(tasks.len() as u64, "period")));
         } else {
-            note("nothing was enqueued, because each of these periods has had a task: add --again to repeat them");
+            note(
+                "nothing was enqueued, because each period that has ended in this range has had a task: requeue those \
+                 that failed, or add --again to repeat all",
+            );
         }
         if self.json {
             return session.out.json(&BackfillView::new(id, tasks));

@@ -10,7 +10,6 @@ use clap::Subcommand;
 use dtq_core::types::ScheduleId;
 use dtq_runtime::client::{ScheduleError, ScheduleInfo};
 
-use crate::cli::commands::PauseAction;
 use crate::cli::error::{CliError, CliResult};
 use crate::cli::session::{Session, unknown};
 use crate::views::ScheduleView;
@@ -53,7 +52,7 @@ impl ScheduleCommand {
             Self::Show(command) => command.run(session).await,
             Self::Run(command) => command.run(session).await,
             Self::Backfill(command) => command.run(session).await,
-            Self::Pause(command) => command.set_paused(session, PauseAction::Pause).await,
+            Self::Pause(command) => command.pause(session).await,
             Self::Resume(command) => command.run(session).await,
             Self::Add(command) => command.run(session, add::Mode::Add).await,
             Self::Change(command) => command.run(session, add::Mode::Change).await,

@@ -43,7 +43,7 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
     let repeat = link("backfill", fields.iter().chain([("again", "on")]));
     let buttons = html! { @if !again && preview.have_run > 0 { a.button href=(repeat) { "Run those again too" } } };
     let main = html! {
-        @if let Some(range) = preview.range() {
+        @if let Some(range) = preview.range {
             table.log {
                 thead { tr { th { "Periods" } } }
                 tbody { @for line in lines(&preview.info, &preview.periods) { tr { td { (line) } } } }

@@ -196,7 +196,7 @@ fn schedule_row(visit: &Visit, timeline: &Timeline, info: &ScheduleInfo, result:
     let level = (late > Some(MissedRunPolicy::GRACE_PERIOD)).then_some(Level::Problem);
     let cells = html! {
         td.note colspan="2" title=(info.description) { (info.description) }
-        (Cell::time(info.next, now).on_phones("next")) (Cell::time(schedule.last_run_at, now))
+        (local_time(info, info.next, now).on_phones("next")) (local_time(info, schedule.last_run_at, now))
         td.note.key {
             @if let (Some(id), Some(result)) = (&schedule.last_task_id, result) {
                 a href=(task_link(id)) { (status(result)) }
@@ -208,6 +208,14 @@ fn schedule_row(visit: &Visit, timeline: &Timeline, info: &ScheduleInfo, result:
     };
     let kind = if pause.is_some() { Row::DEEP } else { Row::PLAIN };
     row(kind, name, timeline.lines(kind, lines), cells)
+}
+
+/// Shows a time in the schedule's zone: with its offset if it is near, and otherwise only its day.
+fn local_time(info: &ScheduleInfo, at: Option<Timestamp>, now: Timestamp) -> Cell {
+    let local = at.map(|at| info.local_time(at)).filter(|text| !text.ends_with('Z'));
+    let Some((day, time)) = local.as_ref().and_then(|text| text.split_once(' ')) else { return Cell::time(at, now) };
+    let is_near = at.is_some_and(|at| at.since(now).max(now.since(at)) < DAY);
+    Cell::text(if is_near { time } else { day }.to_owned()).tooltip(format!("{day} {time}"))
 }
 
 /// Computes the runs on the time axis. The store keeps only the last one.
