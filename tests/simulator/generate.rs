@@ -237,10 +237,13 @@ impl Generator {
     }
 
     fn schedule(&mut self) -> Schedule {
-        let missed = self.pick(&[SkipAll, RunOnce, RunAll]);
+        let missed = self.pick(&[SkipAll, RunOnce, RunAll, EachPeriod]);
         // Making up for every run of a short interval after a long pause would create thousands of tasks.
-        let every =
-            if missed == RunAll { self.pick(&[Some(HOUR), None]) } else { self.pick(&[Some(5), Some(HOUR), None]) };
+        let every = if matches!(missed, RunAll | EachPeriod) {
+            self.pick(&[Some(HOUR), None])
+        } else {
+            self.pick(&[Some(5), Some(HOUR), None])
+        };
         Schedule { every, missed, may_overlap: self.rng.bool() }
     }
 

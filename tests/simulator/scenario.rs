@@ -123,7 +123,13 @@ parts! {
     }
 
     #[derive(Copy)]
-    pub(crate) enum Missed { SkipAll, RunOnce, RunAll }
+    pub(crate) enum Missed {
+        SkipAll,
+        RunOnce,
+        RunAll,
+        /// An async function that declares this takes a period. Otherwise it is `RunOnce`.
+        EachPeriod,
+    }
 
     #[derive(Copy, PartialOrd, Ord)]
     pub(crate) enum Version { V1, V2 }
@@ -458,6 +464,10 @@ impl Function {
         self.unique() == Some(Mode::Latest)
     }
 
+    pub(crate) fn takes_period(&self) -> bool {
+        matches!(self.kind, Kind::Async(_)) && self.schedule().is_some_and(|own| own.missed == Missed::EachPeriod)
+    }
+
     pub(crate) fn schedule(&self) -> Option<Schedule> {
         find!(self.options, TaskOption::Scheduled(schedule) => schedule)
     }
@@ -502,8 +512,8 @@ impl Function {
             has!(Burst(_)) && !has!(RatePerMinute(_) | GroupRatePerMinute(_)),
             has!(GroupConcurrency(_) | GroupRatePerMinute(_) | Ordered { .. }) && !has!(Grouped),
             has!(Scheduled(_)) && (self.has_key() || has!(Grouped) || is_batch),
-            self.is_workflow()
-                && has!(Scheduled(Schedule { missed: Missed::SkipAll | Missed::RunOnce, may_overlap: true, .. })),
+            self.is_workflow() && self.schedule().is_some_and(|own| own.may_overlap && own.missed != Missed::RunAll),
+            self.takes_period() && has!(Ttl(_)),
             !is_batch && has!(SingleBatch),
             is_batch && has!(Concurrency(_) | GroupConcurrency(_) | Ordered { .. }),
             has!(Ordered { .. }) && (has!(GroupConcurrency(_)) || self.merges_calls()),

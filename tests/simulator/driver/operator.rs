@@ -271,7 +271,7 @@ impl Driver<'_> {
                             Some(Timing::Every(interval)) => interval,
                             _ => Duration::from_secs(3600),
                         };
-                        schedule_answer(schedules.backfill(&id, interval * 2, Duration::ZERO).await)
+                        schedule_answer(schedules.again(true).backfill(&id, interval * 2, Duration::ZERO).await)
                     }
                     _ => schedule_answer(schedules.remove(&id).await),
                 };
@@ -514,6 +514,10 @@ impl Driver<'_> {
 
     /// Returns `None` if the call cannot be scheduled, for example because it has a key.
     async fn new_schedule(&self, call: &Call, schedule: Schedule) -> Checked<Option<NewSchedule>> {
+        // Each of the short periods of a long pause would get a task.
+        if self.run.versions_of(call.0).any(crate::scenario::Function::takes_period) {
+            return Ok(None);
+        }
         let Some(call) = self.run.prepare(self.version, call, self.client.store().now().await?) else {
             return Ok(None);
         };

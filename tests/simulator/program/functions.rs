@@ -44,7 +44,7 @@ pub(super) struct Process {
 }
 
 /// Every call has the arguments of this task, under the definition of another one.
-#[dtq::task]
+#[dtq::task(removed = ["period"])]
 pub(crate) async fn asynchronous(
     ctx: &Context,
     #[state] process: &Process,
@@ -71,6 +71,18 @@ pub(crate) async fn asynchronous(
         }
     }
     returned
+}
+
+/// Only its definition is used, so that a schedule gives periods to [`asynchronous`], and calls need none.
+#[dtq::task]
+pub(super) async fn with_period(
+    #[arg(default)] key: u8,
+    #[arg(default)] group: u8,
+    #[arg(default)] input: Input,
+    #[arg(default)] added: Option<u8>,
+    period: Period,
+) -> Returned {
+    unreachable!("{key} {group} {input:?} {added:?} {period}")
 }
 
 #[dtq::task]

@@ -249,6 +249,7 @@ fn leak(def: TaskDef) -> &'static TaskDef {
 fn definition(function: &Function, failure_handler: &'static TaskDef, speed: u32) -> TaskDef {
     let seconds = Duration::from_secs;
     let mut def = match function.kind {
+        Kind::Async(_) if function.takes_period() => functions::with_period::DEF,
         Kind::Async(_) => functions::asynchronous::DEF,
         Kind::Plain => functions::plain::DEF,
         Kind::Batch => functions::batch::DEF,
@@ -305,7 +306,7 @@ fn definition(function: &Function, failure_handler: &'static TaskDef, speed: u32
 pub(crate) const fn policies(schedule: Schedule) -> (MissedRunPolicy, OverlapPolicy) {
     let missed = match schedule.missed {
         Missed::SkipAll => MissedRunPolicy::Skip,
-        Missed::RunOnce => MissedRunPolicy::Once,
+        Missed::RunOnce | Missed::EachPeriod => MissedRunPolicy::Once,
         Missed::RunAll => MissedRunPolicy::All,
     };
     (missed, if schedule.may_overlap { OverlapPolicy::Allow } else { OverlapPolicy::Skip })

@@ -31,7 +31,7 @@ impl ScheduleMonitor {
                 ledger.report(Promise::EditsKeepTheNextRun, format!("{} has lost its run at {run}", schedule.spec.id));
             }
         }
-        for schedule in schedules.iter().filter(|schedule| schedule.spec.missed != MissedRunPolicy::All) {
+        for schedule in schedules.iter().filter(|schedule| !schedule.spec.keeps_every_run()) {
             let version = (schedule.spec.id.clone(), schedule.revision);
             let is_same = |earlier: &&Schedule| earlier.spec.id == version.0 && earlier.revision == version.1;
             let Some(earlier) = self.previous.iter().find(is_same) else { continue };
