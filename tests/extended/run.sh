@@ -127,8 +127,9 @@ bounds() {
 full-sizes() {
     step "the slow tests of the gate at their full sizes"
     cargo build-programs --locked
-    run_tests conformance,workflows
-    run_tests runtime,standard,transactions --skip=::postgres:: --skip=::simulated:: --skip=follows_the_model
+    # As in the gate: more threads would only bring each test closer to its time limit.
+    RUST_TEST_THREADS=6 run_tests conformance,workflows
+    RUST_TEST_THREADS=8 run_tests runtime,standard,transactions --skip=::postgres:: --skip=::simulated:: --skip=follows_the_model
     step "100,000 schedules on each store"
     run_tests extended many_schedules:: --nocapture
     step "1,000 watchers on each store"
@@ -245,6 +246,7 @@ on_server() ( # on_server PROGRAM TEST_PROGRAM FILTER...
 # store contract, so the tests of workers and programs are not repeated.
 servers() {
     local oldest="$installed/redis-6.2/bin/redis-server" newest="$installed/redis-8.6/bin/redis-server"
+    local -x RUST_TEST_THREADS=8
     local only_redis=(--skip=::sqlite:: --skip=::postgres:: --skip=::simulated::)
     local commands=(subscribers:: procedures::redis redis_store::settings:: cli::doctor::redis cli::status::redis)
     cargo build-programs --locked
