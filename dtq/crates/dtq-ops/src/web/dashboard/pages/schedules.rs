@@ -210,12 +210,12 @@ fn schedule_row(visit: &Visit, timeline: &Timeline, info: &ScheduleInfo, result:
     row(kind, name, timeline.lines(kind, lines), cells)
 }
 
-/// Shows a time in the schedule's zone: with its offset if it is near, and otherwise only its day.
+/// Shows a time in the schedule's zone, or only its day unless it is near.
 fn local_time(info: &ScheduleInfo, at: Option<Timestamp>, now: Timestamp) -> Cell {
     let local = at.map(|at| info.local_time(at)).filter(|text| !text.ends_with('Z'));
-    let Some((day, time)) = local.as_ref().and_then(|text| text.split_once(' ')) else { return Cell::time(at, now) };
+    let Some(local) = local else { return Cell::time(at, now) };
     let is_near = at.is_some_and(|at| at.since(now).max(now.since(at)) < DAY);
-    Cell::text(if is_near { time } else { day }.to_owned()).tooltip(format!("{day} {time}"))
+    Cell::text(local.split(' ').nth(is_near.into()).unwrap_or_default().to_owned()).tooltip(local)
 }
 
 /// Computes the runs on the time axis. The store keeps only the last one.
