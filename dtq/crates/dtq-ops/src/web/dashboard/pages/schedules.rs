@@ -110,7 +110,7 @@ pub(in crate::web::dashboard) async fn show_one(visit: Visit) -> Result<Page, Ht
 fn recent_runs(info: &ScheduleInfo, runs: &[(Option<Period>, Record)]) -> Html {
     html! {
         @if !runs.is_empty() {
-            table.log {
+            table.log.runs {
                 thead { tr { th { "Recent runs" } th {} th {} } }
                 tbody { @for (period, task) in runs { tr {
                     td { a href=(task_link(&task.id)) { (status(task.status)) } }
